@@ -29,6 +29,8 @@ Sentence = tuple[str | int, ...]
 
 _FAILED = {"failed": "failed", "timeout": "timed out", "lost": "was lost"}
 
+_ACKNOWLEDGED = " This was acknowledged."
+
 _RESULTS: Mapping[str, tuple[Word, str]] = {
     "success": ("ok", "The last run succeeded."),
     "killed": ("killed", "The last run was killed."),
@@ -115,23 +117,30 @@ class Statuses:
             records = (self._from_history(attrs),)
         elif job.listed and (by_machine := catalog.health.by_job.get(uid)):
             records = by_machine.values()
+
         result = ""
-        for one in records:
-            if one.problems or one.overdue or one.warning:
+        for health in records:
+            if health.problems or health.overdue or health.warning:  # these belong to this job alone
                 return self._status(attrs, records, _result(attrs, records))
-            result = one.result
-        if len(records) > 1 or not result or result in FAILURES:  # otherwise the only record has the result
+            result = health.result
+        # The usual job has a single record, whose result is that of the job. That saves the call.
+        if len(records) > 1 or not result or result in FAILURES:
             result = _result(attrs, records)
-        if (
+
+        has_own_state = (
             attrs.open_ids
             or job.disabled
             or job.paused_until
-            or uid in catalog.pending
-            or uid in catalog.holders.by_job
+            or uid in catalog.pending  # a run waits
+            or uid in catalog.holders.by_job  # it is standalone
             or (job.parent_jobs and self._holds.pause_by_parents(attrs))
             or (job.blackout and self._holds.is_blacked_out(job))
-        ):
+        )
+        if has_own_state:
             return self._status(attrs, records, result)
+
+        # While no machine is offline or paused, all jobs without tags and needs that have succeeded share one status.
+        # Otherwise the key also has the fields that decide which machines matter to a job.
         key: object = result
         if job.tags or job.needs or self._holds.has_unavailable_machines:
             tags = tuple(job.tags.items()) if job.tags else ()
@@ -139,108 +148,170 @@ class Statuses:
         return self._plain.get(key) or self._plain.setdefault(key, self._status(attrs, records, result))
 
     def _status(self, attrs: JobAttributes, records: Collection[Health], result: str) -> JobStatus:
-        job, hold, asleep = attrs.job, self._holds.of(attrs), self._holds.asleep_machines(attrs.job)
+        """Builds the status of a job from its health records. `result` is its last result, apart from its problems.
+
+        A problem that nobody has acknowledged decides the status, even while the job runs again or is paused. Without
+        one, `_without_trouble` decides. This counts toward the call budgets of GET and of the job list.
+        """
+        job = attrs.job
+        hold = self._holds.of(attrs)
+        asleep = self._holds.asleep_machines(job)
+        # Nobody knows whether a process on an offline machine still runs.
         is_running = any(
-            one.status is Status.RUNNING and one.node_id not in self._holds.offline for one in self._holds.open(attrs)
+            execution.status is Status.RUNNING and execution.node_id not in self._holds.offline
+            for execution in self._holds.open(attrs)
         )
-        problems = sorted((one for health in records for one in problems_of(job, health)), key=_newest_first)
-        if failures := [one.status for one in problems if one.status in FAILURES]:
+        problems = sorted((problem for health in records for problem in problems_of(job, health)), key=_newest_first)
+        warnings = sorted((health.warning for health in records if health.warning), key=lambda warning: warning.machine)
+        overdue_times = [health.overdue.since_wall_us for health in records if health.overdue]
+        unreported_times = [note.since_wall_us for note in self._holds.notes_of(attrs.uid) if note.kind == "no_report"]
+
+        # A failure on web1 is the job's result, even if it was acknowledged, or web2 has succeeded since.
+        failures = [problem.status for problem in problems if problem.status in FAILURES]
+        if failures:
             result = worst(failures)
-        trouble = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=False)
-        known = trouble or (None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=True))
-        status, why = trouble[:2] if trouble else self._without_trouble(job, known, result, hold, is_running=is_running)
-        if status == "new" and any(one.status is Status.RUNNING for one in self._holds.open(attrs)):
-            why = ("The first run has not finished.",)
-        warnings = sorted((one.warning for one in records if one.warning), key=lambda one: one.machine)
-        if status == "ok" and warnings:
-            why = (f"The last run succeeded {', and '.join(_warning_clauses(warnings))}.",)
-        if asleep and status in ("ok", "new", "skipped", "killed"):
-            why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
+
+        # A disabled job keeps its problems, but they do not decide its status.
+        trouble = acknowledged = None
+        if (problems or overdue_times) and not job.disabled:
+            trouble = self._trouble(attrs, records, problems, with_acknowledged=False)
+            if not trouble:
+                acknowledged = self._trouble(attrs, records, problems, with_acknowledged=True)
+
+        note = hold.note if hold else ""
+        if trouble:
+            status, why, blocking_run_id = trouble
+            if pausing_failures(job):
+                note = "paused"  # by `pause_after`, which the status `failed` would hide
+        else:
+            status, why = self._without_trouble(job, acknowledged, result, hold, is_running=is_running)
+            why = self._with_details(attrs, status, why, warnings, hold, asleep)
+            blocking_run_id = acknowledged.run_id if acknowledged else ""
+
         return JobStatus(
             status,
             why,
             result,
             needs_attention=trouble is not None,
             is_running=is_running,
-            note="paused" if trouble and pausing_failures(job) else hold.note if hold else "",
+            note=note,
             asleep=asleep,
             problems=tuple(problems),
-            overdue_wall_us=min((one.overdue.since_wall_us for one in records if one.overdue), default=0),
-            unreported_wall_us=min(
-                (one.since_wall_us for one in self._holds.notes_of(attrs.uid) if one.kind == "no_report"), default=0
-            ),
-            blocking_run_id=known.run_id if known else "",
+            overdue_wall_us=min(overdue_times, default=0),
+            unreported_wall_us=min(unreported_times, default=0),
+            blocking_run_id=blocking_run_id,
             is_expected_wait=status == "waiting" and hold is not None and hold.is_expected,
             warning_code=warnings[0].exit_code if warnings else None,
         )
 
-    # Problems
+    # Jobs with problems
 
     def _trouble(
-        self, attrs: JobAttributes, records: Collection[Health], problems: Sequence[Problem], *, is_acknowledged: bool
+        self, attrs: JobAttributes, records: Collection[Health], problems: Sequence[Problem], *, with_acknowledged: bool
     ) -> _Verdict | None:
-        """The status and its reason, if the job has problems. With `is_acknowledged`, acknowledged ones count too."""
-        whole = any(problems_of(attrs.job, one) for one in records if not one.node_id)
-        overdue = [
-            one
-            for one in records
-            if one.overdue
-            and (one.overdue.is_reported or not (whole or one.problems))  # otherwise those problems describe it
-            and (is_acknowledged or not covers(attrs, one.overdue))
-        ]
-        found = [one for one in problems if is_acknowledged or not covers(attrs, one)]
-        failed = [one for one in found if one.status in FAILURES]
-        newest = max((one.overdue.index for one in overdue if one.overdue), default=-1)
-        if failed and max(one.index for one in failed) > newest:
-            alike = [one for one in failed if one.status == failed[0].status]
-            return _Verdict("failed", _problem_words(f"The last run {_FAILED[failed[0].status]}", alike))
+        """The status that a job's problems give it: `failed` or `overdue`, else `missed`, else `no_report`.
+
+        `problems` are sorted, newest first. Acknowledged ones count only `with_acknowledged`. None: nothing counts.
+        """
+        overdue = _overdue_records(attrs, records, with_acknowledged=with_acknowledged)
+        if not with_acknowledged:
+            problems = [problem for problem in problems if not covers(attrs, problem)]
+
+        # Of a failure and an overdue state, the one with the later log entry wins; in a tie, `overdue` does. So a job
+        # that failed on Monday, and was reported as overdue on Wednesday because its next run hangs, is `overdue`.
+        failures = [problem for problem in problems if problem.status in FAILURES]
+        overdue_index = max((health.overdue.index for health in overdue if health.overdue), default=-1)
+        if failures and failures[0].index > overdue_index:
+            # After a timeout on web1 and an older failure on web2: "The last run timed out on web1."
+            newest = failures[0]
+            alike = [failure for failure in failures if failure.status == newest.status]
+            return _Verdict("failed", _problem_words(f"The last run {_FAILED[newest.status]}", alike))
         if overdue:
-            first = min(overdue, key=lambda one: (one.success_wall_us, one.machine))
-            subject = f"On {names(one.machine for one in overdue)}, the job" if first.machine else "The job"
-            obstacle = self._catalog.obstacle(attrs.uid, first.node_id, self._now_us)
-            success_us = max(one.success_wall_us for one in overdue)  # the sentence must hold for all of them
-            return _Verdict("overdue", overdue_words(subject, success_us, obstacle), obstacle.run_id)
-        if missed := [one for one in found if one.status != UNREPORTED]:
+            return self._overdue(attrs, overdue)
+
+        missed = [problem for problem in problems if problem.status != UNREPORTED]
+        if missed:
             return _Verdict("missed", ("The run of ", missed[0].due_wall_us, *_problem_words(" did not start", missed)))
-        if found:
-            machines, since_us = names(one.machine for one in found), min(one.due_wall_us for one in found)
-            return _Verdict(
-                "no_report", (f"No report from {machines} since ", since_us, ". The job may have run there.")
-            )
+
+        if problems:  # only the unreported runs of a standalone job are left
+            machines = names(problem.machine for problem in problems)
+            since_us = min(problem.due_wall_us for problem in problems)
+            why = f"No report from {machines} since ", since_us, ". The job may have run there."
+            return _Verdict("no_report", why)
         return None
 
+    def _overdue(self, attrs: JobAttributes, overdue: Sequence[Health]) -> _Verdict:
+        """Describes the overdue records of a job. The obstacle is that of the record with the oldest success."""
+        oldest = min(overdue, key=lambda health: (health.success_wall_us, health.machine))
+        obstacle = self._catalog.obstacle(attrs.uid, oldest.node_id, self._now_us)
+        subject = f"On {names(health.machine for health in overdue)}, the job" if oldest.machine else "The job"
+        # If web1 last succeeded on Monday and web2 on Tuesday, only "has not succeeded since Tuesday" holds for both.
+        success_us = max(health.success_wall_us for health in overdue)
+        return _Verdict("overdue", overdue_words(subject, success_us, obstacle), obstacle.run_id)
+
+    # Jobs that need no attention
+
     def _without_trouble(
-        self, job: Job, known: _Verdict | None, result: str, hold: Hold | None, *, is_running: bool
+        self, job: Job, acknowledged: _Verdict | None, result: str, hold: Hold | None, *, is_running: bool
     ) -> tuple[Word, Sentence]:
-        """The status of a job that needs no attention. `known` describes its acknowledged problems."""
-        pause = of_job(job)
-        acknowledged: tuple[Word, Sentence] | None = (
-            ("acknowledged", (*known.why, " This was acknowledged.")) if known else None
-        )
-        if acknowledged and known and known.status == "overdue":  # a run that hangs must not look normal
-            return acknowledged
+        """The first status that applies to a job that needs no attention. `acknowledged` describes its problems."""
+        if acknowledged and acknowledged.status == "overdue":  # a run that hangs must not look normal
+            return "acknowledged", (*acknowledged.why, _ACKNOWLEDGED)
         if is_running and not (hold and hold.status == "no_report"):
             return "running", ("The job is running.",)
-        if hold and hold.status and hold.status != "paused":
-            since = (" since ", hold.since_wall_us) if hold.since_wall_us else ()
-            return hold.status, (_sentence(hold.note)[:-1], *since, ".")
+        if hold and hold.status and hold.status != "paused":  # `unrunnable`, `no_report` or `waiting`
+            return hold.status, _with_time(_sentence(hold.note), "since", hold.since_wall_us)
         if job.disabled:
             return "disabled", ("The job is disabled.",)
-        if pause and pause.covers(self._now_us):
-            return "paused", (
-                "The job is paused",
-                *((" until ", pause.until_wall_us) if pause.until_wall_us else ()),
-                ".",
-            )
-        if hold and hold.pause:
-            until = (" until ", hold.pause.until_wall_us) if hold.pause.until_wall_us else ()
-            return "paused", (_sentence(hold.note)[:-1], *until, ".")
+        own_pause = of_job(job)
+        if own_pause and own_pause.covers(self._now_us):
+            return "paused", _with_time("The job is paused.", "until", own_pause.until_wall_us)
+        if hold and hold.pause:  # of the cluster, or of machines
+            return "paused", _with_time(_sentence(hold.note), "until", hold.pause.until_wall_us)
         if acknowledged:
-            return acknowledged
-        if hold and hold.status:
+            return "acknowledged", (*acknowledged.why, _ACKNOWLEDGED)
+        if hold and hold.status:  # only `paused` is left, such as by a paused parent
             return hold.status, (_sentence(hold.note),)
         status, why = _RESULTS[result]
         return status, (why,)
+
+    def _with_details(
+        self,
+        attrs: JobAttributes,
+        status: Word,
+        why: Sentence,
+        warnings: Sequence[RunWarning],
+        hold: Hold | None,
+        asleep: Sequence[str],
+    ) -> Sentence:
+        """Refines the reason of a status that only reflects the last result. Other reasons stay as they are."""
+        if status not in ("ok", "new", "skipped", "killed"):
+            return why
+        # The status is not `running`, so such an execution is on an offline machine, such as a sleeping laptop.
+        if status == "new" and any(execution.status is Status.RUNNING for execution in self._holds.open(attrs)):
+            why = ("The first run has not finished.",)
+        if status == "ok" and warnings:
+            why = (f"The last run succeeded {', and '.join(_warning_clauses(warnings))}.",)
+        if asleep:
+            # A second sentence: "Waiting for laptop to wake up." Without a hold: "laptop is asleep."
+            note = hold.note if hold else sleep_words(asleep)
+            why = *why, f" {_sentence(note)}"
+        return why
+
+
+def _overdue_records(attrs: JobAttributes, records: Collection[Health], *, with_acknowledged: bool) -> list[Health]:
+    """The records whose overdue state counts for the status of a job."""
+    whole_job_has_problems = any(problems_of(attrs.job, health) for health in records if not health.node_id)
+    overdue = []
+    for health in records:
+        if not health.overdue:
+            continue
+        # A job that fails every night is overdue too. Unless that was reported separately, its failures describe it.
+        if not health.overdue.is_reported and (health.problems or whole_job_has_problems):
+            continue
+        if with_acknowledged or not covers(attrs, health.overdue):
+            overdue.append(health)
+    return overdue
 
 
 def _result(attrs: JobAttributes, records: Collection[Health]) -> str:
@@ -273,6 +344,12 @@ def _newest_first(problem: Problem) -> tuple[int, int, str]:
 def _problem_words(what: str, problems: Sequence[Problem]) -> Sentence:
     where, reason = names(one.machine for one in problems if one.machine), reworded(problems[0].reason)
     return (f"{what}{f' on {where}' if where else ''}{f': {reason}' if reason else ''}.",)
+
+
+def _with_time(sentence: str, preposition: str, wall_us: int) -> Sentence:
+    """Puts a time before the full stop, unless it is 0: `The job is paused until 14:00.`"""
+    time = (f" {preposition} ", wall_us) if wall_us else ()
+    return sentence[:-1], *time, "."
 
 
 def _sentence(note: str) -> str:
