@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from meshcron.cache import Cache
@@ -56,32 +56,54 @@ class FailureGroups:
         return failed
 
     def _read(self, attrs: JobAttributes, status: JobStatus) -> FailedJob:
-        problems = [one for one in status.problems if not covers(attrs, one)]
-        failures = [one for one in problems if one.status in FAILURES]
-        runs = map(self._service.tables.run_executions, {one.run_id for one in failures})
-        by_id = {one.id: one for run in runs for one in run}
-        records = [by_id.get(one.execution_id) for one in failures]
-        causes = [cause_of(one.status, one.exit_code, one.output_tail) if one else None for one in records]
-        is_alike = len({one and one.key for one in causes}) == 1
-        cause = merged(known) if is_alike and (known := list(filter(None, causes))) else None
+        """Reads the errors of a failed job from the history. Acknowledged failures add no error and no cause."""
+        problems = [problem for problem in status.problems if not covers(attrs, problem)]
+        failures = [problem for problem in problems if problem.status in FAILURES]
+        executions = self._executions_of(failures)
+
+        causes: list[Cause | None] = []
         errors: dict[str, str] = {}
-        for problem, record, found in zip(failures, records, causes, strict=True):
-            if line := found.error if found else _without_error_line(problem, record):
-                errors.setdefault(found.key if found else line, line)
+        for failure in failures:
+            execution = executions.get(failure.execution_id)  # None if it was pruned, or is not on disk yet
+            cause = cause_of(execution.status, execution.exit_code, execution.output_tail) if execution else None
+            causes.append(cause)
+            if cause:
+                # Errors that differ only in a time or a process ID have the same key. The newest stands for them.
+                errors.setdefault(cause.key, cause.error)
+            elif line := _without_error_line(failure, execution):
+                errors.setdefault(line, line)
+
         return FailedJob(
             name=attrs.job.name,
-            failure=next(one for one in status.problems if one.status in FAILURES),
-            cause=cause,
+            failure=next(problem for problem in status.problems if problem.status in FAILURES),
+            cause=_common_cause(causes),
             errors=tuple(errors.values()),
             log_index=status.problems[0].index,
             has_missed=problems != failures,
             is_paused=bool(pausing_failures(attrs.job)),
         )
 
+    def _executions_of(self, failures: Iterable[Problem]) -> dict[str, Execution]:
+        """The executions of the failures' runs, by ID. A run that has failed on several machines is read once."""
+        executions = {}
+        for run_id in {failure.run_id for failure in failures}:
+            for execution in self._service.tables.run_executions(run_id):
+                executions[execution.id] = execution
+        return executions
+
 
 def groups_of(failed: Iterable[FailedJob]) -> list[Group[FailedJob]]:
     """The groups among these jobs, largest first."""
     return grouped(failed, lambda one: one.name, lambda one: one.cause)[0]
+
+
+def _common_cause(causes: Sequence[Cause | None]) -> Cause | None:
+    """The cause that all failures of a job share. None if they differ, or if one of them has no error line."""
+    known = [cause for cause in causes if cause]
+    if len(known) < len(causes):
+        return None
+    keys = {cause.key for cause in known}
+    return merged(known) if len(keys) == 1 else None
 
 
 def _without_error_line(problem: Problem, record: Execution | None) -> str:
