@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from difflib import get_close_matches
 
 from meshcron import systemd
@@ -32,30 +32,56 @@ def _tags(tags: Iterable[str]) -> str:
 def unmatched_tags(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
     """A warning if no member has all tags of a job. Released clients recognize it by its first three words."""
     wanted = without_counts(job.tags)
-    if any(has_tags(wanted, one.tags, one.facts) for one in members):
+    if any(has_tags(wanted, member.tags, member.facts) for member in members):
         return
-    known = (one.tags | {key: one.facts[key] for key in wanted if key in one.facts} for one in members)
-    there = sorted({f"{key}={value}" for tags in known for key, value in tags.items()})
+    existing = _existing_tags(members, wanted)
     pairs = [f"{key}={value}" for key, value in wanted.items()]
-    missing = [one for one in pairs if one not in there]
-    text = f"no agent has {_tags(missing) or f'all of {_tags(pairs)}'}, so the job will not run; "
-    if negated := [key for key, value in wanted.items() if is_negated(key, value) and f"{key}={value}" in missing]:
+    missing = [pair for pair in pairs if pair not in existing]
+
+    # None is missing if one machine has role=web and another has dc=east, but the job wants both.
+    lacking = _tags(missing) or f"all of {_tags(pairs)}"
+    problem = f"no agent has {lacking}, so the job will not run"
+
+    # `role!=db` is read as the key `role!` with the value `db`.
+    negated = [key for key, value in wanted.items() if is_negated(key, value) and f"{key}={value}" in missing]
+    if negated:
         replacement: Edit = {**{f"tags.{key}": None for key in negated}, "tags.KEY": "VALUE"}
-        yield Advice("tags", text + NO_NEGATION, ("give the other machines a common tag, then", replacement))
+        yield Advice("tags", f"{problem}; {NO_NEGATION}", ("give the other machines a common tag, then", replacement))
         return
-    if any(map(machine_of, missing)):
-        text += f"the machines are {listed(sorted(one.name for one in members))}"
+
+    text = f"{problem}; {_choices(missing, existing, members)}"
+    similar = get_close_matches(missing[0], existing, n=1) if missing else []
+    if similar:
+        yield Advice("tags", text, (_correction(job, wrong=missing[0], right=similar[0]),))
     else:
-        tags = [one for one in there if not machine_of(one)]
-        text += f"the agents have {listed(tags)}" if tags else "no agent has any tag"
-    if not (close := missing and get_close_matches(missing[0], there, n=1)):
         yield Advice("tags", text)
-        return
-    wrong, (key, _, value) = missing[0].partition("=")[0], close[0].partition("=")
-    count = tag_and_count((job.tags or {}).get(wrong, ""))[1]
-    edit: Edit = {f"tags.{wrong}": None}
-    edit[f"tags.{key}"] = f"{value}:{count}" if count else value
-    yield Advice("tags", text, (edit,))
+
+
+def _existing_tags(members: Sequence[MemberView], wanted_keys: Collection[str]) -> list[str]:
+    """The sorted `key=value` of all tags of the members, and of those host attributes that a job asks for."""
+    existing = set[str]()
+    for member in members:
+        attributes = {key: member.facts[key] for key in wanted_keys if key in member.facts}
+        existing.update(f"{key}={value}" for key, value in (member.tags | attributes).items())
+    return sorted(existing)
+
+
+def _choices(missing: Sequence[str], existing: Sequence[str], members: Sequence[MemberView]) -> str:
+    """What a user can choose instead: the machines if the job names an unknown machine, and otherwise the tags."""
+    if any(map(machine_of, missing)):
+        return f"the machines are {listed(sorted(member.name for member in members))}"
+    tags = [tag for tag in existing if not machine_of(tag)]
+    return f"the agents have {listed(tags)}" if tags else "no agent has any tag"
+
+
+def _correction(job: Job, *, wrong: str, right: str) -> Edit:
+    """The edit that replaces a mistyped `key=value`, and keeps its count: `rol=web:2` becomes `role=web:2`."""
+    wrong_key = wrong.partition("=")[0]
+    key, _, value = right.partition("=")
+    _, count = tag_and_count((job.tags or {}).get(wrong_key, ""))
+    edit: Edit = {f"tags.{wrong_key}": None}
+    edit[f"tags.{key}"] = f"{value}:{count}" if count else value  # with the same key, this replaces the removal
+    return edit
 
 
 def child_on_all(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
