@@ -14,6 +14,7 @@ from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import BROKEN_LINK, Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS
+from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
 from meshcron.systemd import see_log
@@ -126,8 +127,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     absent = [one for one in machines if not one.online]
     offline = [one.name for one in absent if one.voter or one.refused or not one.sometimes_offline]
     asleep = [one.name for one in absent if one.name not in offline]
-    candidates = [one for one in machines if (one.can_vote if on_etcd else one.voter)]
-    spare = sum(one.online for one in candidates) - (1 if on_etcd else len(candidates) // 2 + 1)
+    candidates = possible_leaders(machines, on_etcd=on_etcd)
+    spare = tolerated_losses(sum(one.online for one in candidates), len(candidates), on_etcd=on_etcd)
     if any(one.text.startswith(BROKEN_LINK) for one in report.warnings):
         spare = 0
     noun = "machine" if on_etcd else "voter"
@@ -193,9 +194,11 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     if not receivers:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
-    voters = [one.name for one in report.machines if (one.can_vote if report.ledger == "etcd" else one.voter)]
-    if receivers and not failing and len(voters) == 1 and not any(one.get("kind") == "ping" for one in receivers):
-        message = f"if {voters[0]} fails while no other machine is online, only an outside check can notify you"
+    candidates = possible_leaders(report.machines, on_etcd=report.ledger == "etcd")
+    if receivers and not failing and len(candidates) == 1 and not any(one.get("kind") == "ping" for one in receivers):
+        message = (
+            f"if {candidates[0].name} fails while no other machine is online, only an outside check can notify you"
+        )
         yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
     for one in receivers:
         last, test = one["last"], f"meshcron notify test {shlex.quote(one['name'])}"

@@ -11,6 +11,7 @@ from meshcron.domain.constants import DAY_US, MINUTE_US
 from meshcron.domain.diagnosis import BROKEN_LINK
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
+from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.results import FAILURES
 from meshcron.formats.invitation_code import COMMAND
 from meshcron.pacing import paced
@@ -139,8 +140,8 @@ def summary(
 ) -> dict[str, str]:
     """The health of the cluster in words. `problem`: why it accepts no writes."""
     online = [one for one in members if one.status != FAILED]
-    candidates = [one.name for one in online if (one.can_vote if on_etcd else one.voter)]
-    spare = len(candidates) - (1 if on_etcd else sum(one.voter for one in members) // 2 + 1)
+    candidates = [one.name for one in possible_leaders(online, on_etcd=on_etcd)]
+    spare = tolerated_losses(len(candidates), len(possible_leaders(members, on_etcd=on_etcd)), on_etcd=on_etcd)
     is_degraded = any(one.status == FAILED and (one.voter or not one.is_asleep) for one in members)
     state = "Unavailable" if problem else "Degraded" if is_degraded else "Healthy"
     leader = next((one.name for one in members if one.leader), "")
