@@ -160,6 +160,11 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     held_back: str = ""
     """The warning about the machines that keep the cluster from completing an upgrade, or ""."""
 
+    @property
+    def on_etcd(self) -> bool:
+        """Whether the cluster uses etcd. This also holds on a worker, whose `etcd` is None."""
+        return self.ledger == "etcd"
+
 
 def best_state(states: Iterable[PortState]) -> PortState:
     """Return the best of the connection results for a machine's addresses: only one address needs to work."""

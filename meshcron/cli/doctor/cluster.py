@@ -86,7 +86,7 @@ def check_ledger(report: Diagnosis) -> Iterator[Finding]:
     """Which ledger the cluster uses, and whether the agent can use it."""
     if report.etcd:
         yield from check_etcd(report.etcd)
-    elif report.ledger == "etcd":
+    elif report.on_etcd:
         remedy = "run this command on a machine that is not a worker"
         yield Finding("ledger", "not_checked", "the cluster uses etcd, to which a worker does not connect", remedy)
     else:
@@ -107,56 +107,119 @@ def check_etcd(etcd: EtcdHealth) -> Iterator[Finding]:
 
 
 def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Finding]:
-    """Whether there is a leader, and whether the cluster survives the loss of a machine."""
-    on_etcd = report.ledger == "etcd"
-    if report.etcd and report.why_no_writes and report.why_no_writes == report.etcd.problem:
-        remedy = 'follow the advice of the "ledger" check'
-        yield Finding("quorum", "problem", "not ready: this agent cannot use etcd", remedy)
-        return
+    """Whether there is a leader, and whether the cluster survives the loss of a machine.
+
+    It yields one verdict, the first that applies: not ready, machines are missing, too few voters, or healthy. A
+    warning about voters that sleep may precede the last three.
+    """
     if report.why_no_writes:
-        otherwise = "check again in a few seconds" if on_etcd else "start the other machines"
-        first = "fix the problems above first" if has_other_problem else otherwise
-        remedy = f"{first}; {see_log()} of the agent"
-        if not on_etcd and (if_running := remedy_for_unheard_voters(report)):
-            remedy += f". {if_running}"
-        if not on_etcd and any(one.voter and not (one.online or one.sometimes_offline) for one in report.machines):
-            remedy += f". {SWITCHED_OFF_VOTERS}"
-        yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
+        yield _not_ready(report, has_other_problem=has_other_problem)
         return
-    machines = report.machines
-    absent = [one for one in machines if not one.online]
-    offline = [one.name for one in absent if one.voter or one.refused or not one.sometimes_offline]
-    asleep = [one.name for one in absent if one.name not in offline]
-    candidates = possible_leaders(machines, on_etcd=on_etcd)
-    spare = tolerated_losses(sum(one.online for one in candidates), len(candidates), on_etcd=on_etcd)
-    if any(one.text.startswith(BROKEN_LINK) for one in report.warnings):
-        spare = 0
-    noun = "machine" if on_etcd else "voter"
-    leader = next((one.name for one in machines if one.leader), "unknown")
-    state = f"{len(machines) - len(absent)} of {counted(len(machines), 'machine')} online"
-    state += f"{f' ({sleep_words(asleep)})' if asleep else ''}, the leader is {leader}"
-    if not on_etcd:
-        yield from _sleeping_voters(machines)
-    if offline:
-        risk = (
-            ""
-            if spare > 0 or len(candidates) == 1
-            else f". The loss of {'the leader' if on_etcd else 'another voter'} stops all but standalone jobs"
-        )
-        remedy = f"start {listed(offline)}, or remove a machine that is permanently lost: meshcron members rm NAME"
-        if all(one.refused for one in absent if one.name in offline):
-            remedy = 'follow the advice of the "versions" check'
-        yield Finding("quorum", "warning", f"{state}; offline: {listed(offline)}{risk}", remedy)
-    elif not on_etcd and (warning := two_machines_warning(len(machines), [one.name for one in candidates])):
-        message, _, remedy = warning.partition("; ")
-        yield Finding("quorum", "warning", message, remedy)
-    elif not on_etcd and (finding := _no_failover(machines)):
-        yield finding
+    if not report.on_etcd:
+        yield from _sleeping_voters(report.machines)
+    yield _missing_machines(report) or _too_few_voters(report) or _healthy(report)
+
+
+def _not_ready(report: Diagnosis, *, has_other_problem: bool) -> Finding:
+    """The problem of an agent that accepts no writes."""
+    if report.etcd and report.why_no_writes == report.etcd.problem:  # `check_etcd` shows that problem in full
+        remedy = 'follow the advice of the "ledger" check'
+        return Finding("quorum", "problem", "not ready: this agent cannot use etcd", remedy)
+
+    if has_other_problem:
+        first_step = "fix the problems above first"
+    elif report.on_etcd:
+        first_step = "check again in a few seconds"
     else:
-        survives = f". The cluster survives the loss of {counted(spare, noun)}" if spare > 0 else ""
-        if not on_etcd and len(candidates) == 1 < len(machines):
-            survives = ". It is the only voter, so only standalone jobs start while it is offline"
-        yield Finding("quorum", "ok", state + survives)
+        first_step = "start the other machines"
+    remedy = f"{first_step}; {see_log()} of the agent"
+
+    if not report.on_etcd:
+        if if_they_run := remedy_for_unheard_voters(report):
+            remedy += f". {if_they_run}"
+        # An offline voter that lacks `sometimes_offline` may be a desktop that is switched off every night.
+        always_on = [machine for machine in report.machines if machine.voter and not machine.sometimes_offline]
+        if any(not voter.online for voter in always_on):
+            remedy += f". {SWITCHED_OFF_VOTERS}"
+    return Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
+
+
+def _missing_machines(report: Diagnosis) -> Finding | None:
+    """Warn of machines that should be online, but are not."""
+    missing = [machine for machine in report.machines if _is_missing(machine)]
+    if not missing:
+        return None
+    names = listed(machine.name for machine in missing)
+
+    message = f"{_online_summary(report)}; offline: {names}"
+    # With two of three voters online, the next loss stops the cluster. With a single voter, that is always so, and
+    # the missing machines change nothing.
+    if _tolerated_losses(report) <= 0 and len(_possible_leaders(report)) != 1:
+        next_loss = "the leader" if report.on_etcd else "another voter"
+        message += f". The loss of {next_loss} stops all but standalone jobs"
+
+    if all(machine.refused for machine in missing):  # they need an upgrade, so starting them would not help
+        remedy = 'follow the advice of the "versions" check'
+    else:
+        remedy = f"start {names}, or remove a machine that is permanently lost: meshcron members rm NAME"
+    return Finding("quorum", "warning", message, remedy)
+
+
+def _too_few_voters(report: Diagnosis) -> Finding | None:
+    """Warn if a second machine looks like a standby, but cannot take over. On etcd, it can."""
+    if report.on_etcd:
+        return None
+    voters = [machine.name for machine in report.machines if machine.voter]
+    if warning := two_machines_warning(len(report.machines), voters):  # exactly two machines, and one of them votes
+        message, _, remedy = warning.partition("; ")
+        return Finding("quorum", "warning", message, remedy)
+    return _no_failover(report.machines)
+
+
+def _healthy(report: Diagnosis) -> Finding:
+    """Say which losses the cluster survives. If it survives none, as with a single machine, promise nothing."""
+    message = _online_summary(report)
+    losses = _tolerated_losses(report)
+    has_one_voter = not report.on_etcd and len(_possible_leaders(report)) == 1
+    if has_one_voter and len(report.machines) > 1:  # for example, a server and two workers
+        message += ". It is the only voter, so only standalone jobs start while it is offline"
+    elif losses > 0:
+        noun = "machine" if report.on_etcd else "voter"
+        message += f". The cluster survives the loss of {counted(losses, noun)}"
+    return Finding("quorum", "ok", message)
+
+
+def _online_summary(report: Diagnosis) -> str:
+    """For example, `3 of 4 machines online (laptop is asleep), the leader is db1`."""
+    machines = report.machines
+    online = sum(machine.online for machine in machines)
+    asleep = [machine.name for machine in machines if not machine.online and not _is_missing(machine)]
+    leader = next((machine.name for machine in machines if machine.leader), "unknown")
+
+    summary = f"{online} of {counted(len(machines), 'machine')} online"
+    if asleep:
+        summary += f" ({sleep_words(asleep)})"
+    return f"{summary}, the leader is {leader}"
+
+
+def _is_missing(machine: MachineReport) -> bool:
+    """Whether a machine is offline and should not be. A laptop may sleep, unless it votes or its version is refused."""
+    may_sleep = machine.sometimes_offline and not machine.voter and not machine.refused
+    return not machine.online and not may_sleep
+
+
+def _possible_leaders(report: Diagnosis) -> list[MachineReport]:
+    """The voters, or on etcd all machines except the workers."""
+    return possible_leaders(report.machines, on_etcd=report.on_etcd)
+
+
+def _tolerated_losses(report: Diagnosis) -> int:
+    """How many more possible leaders may fail: those beyond a majority, or on etcd all but one that are online."""
+    if any(warning.text.startswith(BROKEN_LINK) for warning in report.warnings):
+        return 0  # the voters that remain may be the two that cannot reach each other
+    candidates = _possible_leaders(report)
+    online = sum(machine.online for machine in candidates)
+    return tolerated_losses(online, len(candidates), on_etcd=report.on_etcd)
 
 
 def _no_failover(machines: Sequence[MachineReport]) -> Finding | None:
@@ -194,7 +257,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     if not receivers:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
-    candidates = possible_leaders(report.machines, on_etcd=report.ledger == "etcd")
+    candidates = _possible_leaders(report)
     if receivers and not failing and len(candidates) == 1 and not any(one.get("kind") == "ping" for one in receivers):
         message = (
             f"if {candidates[0].name} fails while no other machine is online, only an outside check can notify you"

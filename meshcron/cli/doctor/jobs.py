@@ -183,7 +183,7 @@ def _unreported(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Find
 def _standalone_advice(report: Diagnosis, jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """Name the jobs of other machines that stop with the only voter, although they could be standalone."""
     others = [one for one in members if not one["voter"]]
-    if report.ledger == "etcd" or len(members) - len(others) != 1:
+    if report.on_etcd or len(members) - len(others) != 1:
         return
     if any(one.protocol < Change.STANDALONE for one in report.machines):
         return
