@@ -139,28 +139,54 @@ def summary(
     members: Sequence[MemberView], problem: str | None, *, on_etcd: bool = False, has_standalone: bool = False
 ) -> dict[str, str]:
     """The health of the cluster in words. `problem`: why it accepts no writes."""
-    online = [one for one in members if one.status != FAILED]
-    candidates = [one.name for one in possible_leaders(online, on_etcd=on_etcd)]
-    spare = tolerated_losses(len(candidates), len(possible_leaders(members, on_etcd=on_etcd)), on_etcd=on_etcd)
-    is_degraded = any(one.status == FAILED and (one.voter or not one.is_asleep) for one in members)
-    state = "Unavailable" if problem else "Degraded" if is_degraded else "Healthy"
-    leader = next((one.name for one in members if one.leader), "")
+    candidates = possible_leaders(members, on_etcd=on_etcd)  # the voters, or on etcd all machines except the workers
+    online_candidates = [member.name for member in candidates if member.status != FAILED]
+    # Those beyond a majority may fail: one of three, or none if only two of three are online. On etcd, all but one.
+    losses = tolerated_losses(len(online_candidates), len(candidates), on_etcd=on_etcd)
+
     if problem:
         outlook = "Only standalone jobs start." if has_standalone else "No new runs start."
         explanation = f"{problem[:1].upper()}{problem[1:]}."
-    elif spare > 0:
-        losses = {1: "one", 2: "two"}.get(spare, spare)
-        outlook = f"The cluster survives the loss of {losses}{' more' if state == 'Degraded' else ''}."
+    elif losses > 0:
+        count = {1: "one", 2: "two"}.get(losses, str(losses))
+        if _is_degraded(members):  # with four of five voters online, it survives the loss of "one more"
+            count += " more"
+        leader = next((member.name for member in members if member.leader), "")
+        outlook = f"The cluster survives the loss of {count}."
         explanation = f"The leader is {leader}. Jobs that can run on several machines use those that are online."
     else:
-        outlook = f"The cluster stops if {' or '.join(candidates)} goes offline."
-        explanation = "It needs a majority of its voters. With three voters online, it survives the loss of one."
-        if on_etcd:
-            explanation = "It needs etcd, and one machine that connects to etcd. With two, it survives the loss of one."
-        explanation += " Standalone jobs keep running." if has_standalone else ""
-    asleep = f", {count} asleep" if (count := sum(one.is_asleep for one in members)) else ""
-    headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online{asleep}."
-    return {"headline": headline, "outlook": outlook, "explanation": explanation}
+        outlook = f"The cluster stops if {' or '.join(online_candidates)} goes offline."
+        explanation = _what_it_needs(on_etcd=on_etcd)
+        if has_standalone:
+            explanation += " Standalone jobs keep running."
+    return {"headline": _headline(members, problem), "outlook": outlook, "explanation": explanation}
+
+
+def _headline(members: Sequence[MemberView], problem: str | None) -> str:
+    """For example, `Healthy: 3 of 4 machines online, 1 asleep.`"""
+    if problem:
+        state = "Unavailable"
+    elif _is_degraded(members):
+        state = "Degraded"
+    else:
+        state = "Healthy"
+    online = sum(member.status != FAILED for member in members)
+    headline = f"{state}: {online} of {text.plural(len(members), 'machine')} online"
+    if asleep := sum(member.is_asleep for member in members):
+        headline += f", {asleep} asleep"
+    return f"{headline}."
+
+
+def _is_degraded(members: Sequence[MemberView]) -> bool:
+    """Whether a machine is offline and should not be. A laptop that is asleep counts only if it is a voter."""
+    offline = [member for member in members if member.status == FAILED]
+    return any(member.voter or not member.is_asleep for member in offline)
+
+
+def _what_it_needs(*, on_etcd: bool) -> str:
+    if on_etcd:
+        return "It needs etcd, and one machine that connects to etcd. With two, it survives the loss of one."
+    return "It needs a majority of its voters. With three voters online, it survives the loss of one."
 
 
 def machine_states(service: Service, now_us: int) -> dict[str, object]:
@@ -201,7 +227,8 @@ def _arc(member: MemberView, at: int, count: int, *, has_label: bool) -> Markup:
     (x1, y1), (x2, y2) = _point(angle - half, RADIUS), _point(angle + half, RADIUS)
     path = f"M{x1:.1f} {y1:.1f}A{RADIUS} {RADIUS} 0 {int(half > pi / 2)} 1 {x2:.1f} {y2:.1f}"
     absence = "asleep" if member.is_asleep else "offline" if member.status == FAILED else ""
-    state, is_offline = absence or member.role, absence == "offline"
+    state = absence or member.role
+    is_offline = member.status == FAILED and not member.is_asleep
     kind = f"{'voter' if member.voter else 'other'} {absence}".strip()
     arc = tag("path", tag("title", f"{member.name}: {state}"), class_=kind, d=path)
     if not has_label:
