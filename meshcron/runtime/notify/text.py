@@ -111,6 +111,26 @@ class RenderedMessage(Struct, frozen=True):
     text: str
 
 
+class _Summary(Struct, frozen=True):
+    """The notices of a summary by their role. A job has one notice in each list that applies to it."""
+
+    total: Notice
+    """The period, the number of all runs, and the machines that have not reported."""
+    failed: list[Notice]
+    skipped: list[Notice]
+    warned: list[Notice]
+
+    @classmethod
+    def of(cls, message: Message) -> _Summary:
+        total, *jobs = message.notices
+        return cls(
+            total,
+            failed=[job for job in jobs if job.status not in {"skipped", "success"}],
+            skipped=[job for job in jobs if job.status == "skipped"],
+            warned=[job for job in jobs if job.status == "success"],  # a success is listed only if it had a warning
+        )
+
+
 class Formatter:
     """Formats notification messages as text.
 
@@ -180,41 +200,29 @@ class Formatter:
 
     def _summary(self, message: Message, zone: tzinfo) -> RenderedMessage:
         """Format a summary: the number of runs, the jobs that need attention, and those without a clean success."""
-        whole, *jobs = message.notices
-        failed = [one for one in jobs if one.status not in {"skipped", "success"}]
-        skipped = [one for one in jobs if one.status == "skipped"]
-        warned = [one for one in jobs if one.status == "success"]
-        runs = counted(whole.count, "run")
-        lines = [f"{runs} from {stamp(whole.started_wall_us, zone)} to {stamp(whole.finished_wall_us, zone)}."]
-        if count := message.attention_count:
-            lines += ["", "Needs attention:", *(f"{INDENT}{one_line(one)}" for one in message.attention)]
-            lines += [f"{INDENT}and {count - len(message.attention)} more"] * (count > len(message.attention))
-        for heading, some in (("Failed", failed), ("Skipped", skipped), ("Succeeded with a warning", warned)):
-            if some:
-                lines += ["", f"{heading}:", *(f"{INDENT}{_counted_job(one)}" for one in some)]
-        if whole.reason:
-            lines += ["", f"{one_line(whole.reason)}."]
-        if whole.offline:
-            lines += [
-                "",
-                f"No report from {one_line(', '.join(whole.offline))}: standalone runs there are not counted.",
-            ]
-        page = self._page()
-        lines += ["", f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems"]
-        if failed:
-            summary = f"{counted(len(failed), 'job')} failed"
-        elif skipped:
-            summary = f"{counted(len(skipped), 'job')} skipped"
-        else:
-            summary = "all succeeded" if whole.count else "nothing failed"
-        if count:
-            attention = f"{counted(count, 'job')} {'needs' if count == 1 else 'need'} attention"
-            summary = f"{summary}, {attention}" if failed or skipped else attention
-        if warned:
-            summary += f", {counted(len(warned), 'job')} with a warning"
-        if whole.offline:
-            summary += f", no report from {counted(len(whole.offline), 'machine')}"
-        return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")
+        summary = _Summary.of(message)
+        total, page = summary.total, self._page()
+        runs = counted(total.count, "run")
+
+        paragraphs = [f"{runs} from {stamp(total.started_wall_us, zone)} to {stamp(total.finished_wall_us, zone)}."]
+        if message.attention_count:
+            paragraphs.append(_section("Needs attention", _attention_lines(message)))
+        for heading, jobs in (
+            ("Failed", summary.failed),
+            ("Skipped", summary.skipped),
+            ("Succeeded with a warning", summary.warned),
+        ):
+            if jobs:
+                paragraphs.append(_section(heading, map(_counted_job, jobs)))
+        if total.reason:  # for example, "5 more jobs are not named"
+            paragraphs.append(f"{one_line(total.reason)}.")
+        if total.offline:
+            machines = one_line(", ".join(total.offline))
+            paragraphs.append(f"No report from {machines}: standalone runs there are not counted.")
+        paragraphs.append(f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems")
+
+        verdict = _verdict(summary, message.attention_count)
+        return RenderedMessage(f"Summary: {runs}, {verdict}", "\n\n".join(paragraphs) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
         """Yield the lines that follow an event's headline."""
@@ -264,6 +272,39 @@ class Formatter:
         ):
             return f"Read more: meshcron output {notice.job} {notice.execution_id}"
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
+
+
+def _verdict(summary: _Summary, attention_count: int) -> str:
+    """The end of a summary's title, such as `2 jobs failed, 1 job needs attention, no report from 1 machine`."""
+    parts = []
+    if summary.failed:  # the title then omits the skipped jobs
+        parts.append(f"{counted(len(summary.failed), 'job')} failed")
+    elif summary.skipped:
+        parts.append(f"{counted(len(summary.skipped), 'job')} skipped")
+    elif not attention_count:  # "all succeeded" would mislead while a job is overdue, or still fails since last week
+        parts.append("all succeeded" if summary.total.count else "nothing failed")
+
+    if attention_count:
+        verb = "needs" if attention_count == 1 else "need"
+        parts.append(f"{counted(attention_count, 'job')} {verb} attention")
+    if summary.warned:
+        parts.append(f"{counted(len(summary.warned), 'job')} with a warning")
+    if summary.total.offline:
+        parts.append(f"no report from {counted(len(summary.total.offline), 'machine')}")
+    return ", ".join(parts)
+
+
+def _attention_lines(message: Message) -> list[str]:
+    """A line for each job that needs attention. The message names only the first jobs, and counts all."""
+    lines = [one_line(line) for line in message.attention]
+    unnamed = message.attention_count - len(lines)
+    if unnamed > 0:
+        lines.append(f"and {unnamed} more")
+    return lines
+
+
+def _section(heading: str, lines: Iterable[str]) -> str:
+    return "\n".join([f"{heading}:", *(INDENT + line for line in lines)])
 
 
 def failures_first(notices: Iterable[Notice]) -> list[Notice]:
