@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State, sleeping_holders
 from meshcron.domain.health import STILL_RUNNING, Obstacle
 from meshcron.domain.model import AWAITS_AGENT, Execution, Status
@@ -17,6 +18,7 @@ from meshcron.domain.reasons import (
     sleep_words,
     waiting_text,
 )
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import Change
 
 AGENTS_NAMED_MAX = 3
@@ -44,31 +46,86 @@ def wait_reasons(state: State, uid: int) -> dict[str, str]:
 
 
 def obstacle(state: State, uid: int, node_id: str, wall_us: int) -> Obstacle:
-    """Return what keeps a job from succeeding on a machine, or on any if `node_id` is empty."""
+    """Return what keeps a job from succeeding on a machine, or on any if `node_id` is empty.
+
+    The first that applies counts: an open execution, a waiting run, a pause, a stopped parent. Otherwise it is empty.
+    """
     job = state.jobs[uid]
-    hung_id = health.hung_id if (health := state.health.get(uid, node_id)) else ""
-    open_ = map(state.open.__getitem__, job.open_ids)
-    for one in sorted(open_, key=lambda one: (one.id != hung_id, one.node_id != node_id, one.index)):
-        blocks = job.job.concurrency != "allow" and not one.is_local and one.id in state.in_the_way(job)
-        is_in_way = node_id in ("", one.node_id) or blocks
-        if is_in_way and state.is_asleep(one):
-            return Obstacle(f"asleep on {one.agent}", one.run_id, one.scheduled_wall_us)
-        if is_in_way and one.status is Status.RUNNING:
-            return Obstacle(STILL_RUNNING + one.agent, one.run_id, one.scheduled_wall_us)
-    reasons = wait_reasons(state, uid)
-    for run in sorted(state.waiting_for(uid), key=lambda run: -run.scheduled_wall_us):
-        if node_id in ("", run.node_id) or not run.has_machine:
-            member = state.member_of(run.node_id) if run.awaits_agent else None
-            reason = f"waiting for {member.name}" if member else reasons.get(run.run_id, run.reason)
-            text = WAITING_FOR_RETRY if run.is_retry else waiting_text(reason or WAITING_TO_START)
-            return Obstacle(text, run.run_id, run.scheduled_wall_us)
-    if state.paused or job.job.paused_until > wall_us:
-        return Obstacle("the cluster is paused" if state.paused else "the job is paused")
-    if state.protocol >= Change.STOPPED_PARENTS:
-        for parent in filter(None, map(state.named, job.job.parent_jobs)):
-            if stop := stop_of(parent.job, wall_us):
-                return Obstacle(f"its parent {parent.job.name} {stop}")
-    return Obstacle()
+    return (
+        _open_execution(state, job, node_id)
+        or _waiting_run(state, job, node_id)
+        or _pause(state, job, wall_us)
+        or _stopped_parent(state, job, wall_us)
+        or Obstacle()
+    )
+
+
+def _open_execution(state: State, job: JobState, node_id: str) -> Obstacle | None:
+    """The first execution in the way that is asleep or running. One that is only about to start is no obstacle."""
+    health = state.health.get(job.uid, node_id)
+    hung_id = health.hung_id if health else ""
+
+    def rank(execution: Execution) -> tuple[bool, bool, int]:
+        """First the execution whose hang made the job overdue, then those on this machine, then the oldest."""
+        return execution.id != hung_id, execution.node_id != node_id, execution.index
+
+    for execution in sorted((state.open[id_] for id_ in job.open_ids), key=rank):
+        if not _is_in_the_way(state, job, execution, node_id):
+            continue
+        if state.is_asleep(execution):
+            return Obstacle(f"asleep on {execution.agent}", execution.run_id, execution.scheduled_wall_us)
+        if execution.status is Status.RUNNING:
+            return Obstacle(STILL_RUNNING + execution.agent, execution.run_id, execution.scheduled_wall_us)
+    return None
+
+
+def _is_in_the_way(state: State, job: JobState, execution: Execution, node_id: str) -> bool:
+    """Whether an open execution concerns the machine `node_id`. Without a machine, each one does."""
+    if node_id in ("", execution.node_id):
+        return True
+    # It is on another machine. With `forbid`, a run that hangs on web1 also keeps the job from starting on web2.
+    # That is not so if web1 has started it by itself (standalone), or if it does not count for `concurrency`.
+    if job.job.concurrency == "allow" or execution.is_local:
+        return False
+    return execution.id in state.in_the_way(job)
+
+
+def _waiting_run(state: State, job: JobState, node_id: str) -> Obstacle | None:
+    """The newest waiting run, except those that wait on another machine than `node_id`."""
+    runs = [run for run in state.waiting_for(job.uid) if node_id in ("", run.node_id) or not run.has_machine]
+    if not runs:
+        return None
+    newest = max(runs, key=lambda run: run.scheduled_wall_us)
+    return Obstacle(_describe_wait(state, newest), newest.run_id, newest.scheduled_wall_us)
+
+
+def _describe_wait(state: State, run: WaitingRun) -> str:
+    """For example, `waiting for nas` while that machine is offline, or `waiting: lock db is held by backup on db1`."""
+    if run.is_retry:
+        return WAITING_FOR_RETRY
+    if run.awaits_agent and (member := state.member_of(run.node_id)):
+        return waiting_text(f"waiting for {member.name}")
+    reason = wait_reasons(state, run.uid).get(run.run_id, run.reason)
+    return waiting_text(reason or WAITING_TO_START)  # the reason is empty until the leader has found an obstacle
+
+
+def _pause(state: State, job: JobState, wall_us: int) -> Obstacle | None:
+    if state.paused:
+        return Obstacle("the cluster is paused")
+    if job.job.paused_until > wall_us:
+        return Obstacle("the job is paused")
+    return None
+
+
+def _stopped_parent(state: State, job: JobState, wall_us: int) -> Obstacle | None:
+    """The first parent that is disabled or has expired, as in `its parent backup is disabled`."""
+    if state.protocol < Change.STOPPED_PARENTS:
+        return None
+    for name in job.job.parent_jobs:
+        parent = state.named(name)
+        if parent and (stop := stop_of(parent.job, wall_us)):
+            return Obstacle(f"its parent {parent.job.name} {stop}")
+    return None
 
 
 def sleep_reason(state: State, execution: Execution) -> str:
