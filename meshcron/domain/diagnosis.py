@@ -10,7 +10,7 @@ from msgspec import Struct
 TRY_DOCTOR = "Try: meshcron doctor"
 
 BROKEN_LINK = "these voters have no connection with each other"
-"""While a warning begins with this, counting voters does not show which failures the cluster survives."""
+"""The start of the warning about two such voters. It must not change: `doctor` of other versions looks for it."""
 
 SEARCHING = "this agent is looking for"
 """In every version, `why_no_writes` begins with this while no member has admitted or refused the agent."""
@@ -164,6 +164,18 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     def on_etcd(self) -> bool:
         """Whether the cluster uses etcd. This also holds on a worker, whose `etcd` is None."""
         return self.ledger == "etcd"
+
+    # Released agents report the next two only in words, so these are the only places that read those words.
+
+    @property
+    def has_broken_link(self) -> bool:
+        """Whether two voters have no connection. Counting voters then does not show which losses are survived."""
+        return any(warning.text.startswith(BROKEN_LINK) for warning in self.warnings)
+
+    @property
+    def is_searching(self) -> bool:
+        """Whether the agent is looking for a cluster, and no member has admitted or refused it yet."""
+        return self.why_no_writes.startswith(SEARCHING)
 
 
 def best_state(states: Iterable[PortState]) -> PortState:

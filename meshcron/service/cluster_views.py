@@ -126,6 +126,8 @@ class AgentView(Struct, frozen=True, kw_only=True):
     """When the last complete backup was taken; 0 = never, or this agent is not a replica."""
     warnings: tuple[str, ...] = ()
     """Warnings for the operator, such as that authentication is off."""
+    has_broken_link: bool = False
+    """True if two online voters lastingly have no connection with each other. A warning names them."""
     refused: Mapping[tuple[str, str], int] = {}
     """How many connections or messages were refused since the start: (where, why) -> count."""
     ledger: str = "embedded"

@@ -138,6 +138,7 @@ def test_every_agent_warns_of_two_voters_without_a_connection_unless_the_hub_has
     world.run_for(7)
     names = " and ".join(sorted(one.name for one in branches))
     assert [[names in text for text in link_warnings(host)] for host in world.hosts] == [[True] * count] * 3
+    assert [standing(host).agent_view().has_broken_link for host in world.hosts] == [bool(count)] * 3
     branches[0].crash()
     world.run_for(15)
     assert not any(link_warnings(host) for host in world.hosts if host.is_up)

@@ -12,7 +12,7 @@ from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
-from meshcron.domain.diagnosis import BROKEN_LINK, Diagnosis, EtcdHealth, MachineReport
+from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS
 from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.reasons import sleep_words
@@ -215,7 +215,7 @@ def _possible_leaders(report: Diagnosis) -> list[MachineReport]:
 
 def _tolerated_losses(report: Diagnosis) -> int:
     """How many more possible leaders may fail: those beyond a majority, or on etcd all but one that are online."""
-    if any(warning.text.startswith(BROKEN_LINK) for warning in report.warnings):
+    if report.has_broken_link:
         return 0  # the voters that remain may be the two that cannot reach each other
     candidates = _possible_leaders(report)
     online = sum(machine.online for machine in candidates)

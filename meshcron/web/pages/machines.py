@@ -8,7 +8,6 @@ from math import cos, pi, sin
 from typing import ClassVar
 
 from meshcron.domain.constants import DAY_US, MINUTE_US
-from meshcron.domain.diagnosis import BROKEN_LINK
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.quorum import possible_leaders, tolerated_losses
@@ -62,7 +61,7 @@ class MachinesPage(Page):
         issued = self.context.members.invitations() if self.may("admin") else ()
         has_standalone = bool(service.catalog.holders.by_job)
         words = summary(members, problem, on_etcd=agent.ledger == "etcd", has_standalone=has_standalone)
-        if not problem and any(one.startswith(BROKEN_LINK) for one in agent.warnings):
+        if not problem and agent.has_broken_link:
             words["outlook"] = "The cluster may not survive the loss of a voter."
         self.show_page(
             "machines.html",
