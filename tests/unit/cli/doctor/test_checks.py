@@ -137,6 +137,13 @@ def test_a_voter_that_nobody_reaches_suspects_its_own_firewall(inbound, is_suspe
     assert finding.remedy.endswith(network.OWN_PORTS) == is_suspected
 
 
+@pytest.mark.parametrize("name", ["two", "swallow"])
+def test_a_voter_suspects_its_own_firewall_only_after_a_failure_that_a_firewall_can_cause(name):
+    finding = next(network.check_ports(with_peer(name=name, outbound=ports(mesh="wrong_key"), inbound=()), None))
+    remedy = f"check that the agent on {name} runs and has these ports, and that this machine is still a member"
+    assert finding.remedy == remedy
+
+
 @pytest.mark.parametrize(("warning", "survives"), [("another warning", True), (f"{BROKEN_LINK}: two and three", False)])
 def test_doctor_promises_no_failover_between_voters_without_a_connection(warning, survives):
     machines = OWN, replace(PEER, voter=True), replace(PEER, id="3", name="three", voter=True)
