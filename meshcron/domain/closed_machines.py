@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from meshcron.domain.diagnosis import tcp_ports
 from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.reasons import shortlist
 
 VOTERS_MIN = 3
 """The smallest number of voters that survives the loss of one."""
@@ -66,5 +67,4 @@ def _ports(closed: Sequence[Candidate]) -> str:
 
 
 def _listed(names: Sequence[str]) -> str:
-    shown = ", ".join(sorted(names)[:NAMES_MAX])
-    return f"{shown} and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else shown
+    return shortlist(sorted(names), NAMES_MAX)

@@ -6,7 +6,7 @@ Stored texts never change, because agents of other releases parse and compare th
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from enum import Enum, auto
 
 from meshcron.domain.tag_words import machine_of
@@ -253,6 +253,17 @@ def names(machines: Iterable[str]) -> str:
     if len(found) > NAMES_MAX:
         return f"{len(found)} machines"
     return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
+
+
+def shortlist(items: Sequence[str], shown_max: int, *, groups_digits: bool = False) -> str:
+    """`a, b`, or `a, b and 7 more` if there are more than `shown_max` items. Stored texts contain this form."""
+    shown, omitted = ", ".join(items[:shown_max]), len(items) - shown_max
+    return f"{shown} {and_more(omitted, groups_digits=groups_digits)}" if omitted > 0 else shown
+
+
+def and_more(count: int, *, groups_digits: bool = False) -> str:
+    """The end of a list that omits items: `and 1200 more`, or with `groups_digits`, `and 1,200 more`."""
+    return f"and {count:,} more" if groups_digits else f"and {count} more"
 
 
 def sleep_words(machines: Collection[str]) -> str:

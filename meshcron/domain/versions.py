@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
+from meshcron.domain.reasons import shortlist
 from meshcron.errors import Conflict
 
 NAMED_MAX = 10
@@ -78,5 +79,4 @@ def _removal(names: Sequence[str]) -> str:
 
 
 def _listed(texts: Sequence[str]) -> str:
-    more = len(texts) - NAMED_MAX
-    return ", ".join(texts[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    return shortlist(texts, NAMED_MAX)

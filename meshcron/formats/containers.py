@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from meshcron.domain.constants import PROJECT_SEPARATOR
 from meshcron.domain.field_types import LINE_CHARS_MAX
+from meshcron.domain.reasons import shortlist
 from meshcron.formats.protocol import Change
 
 CONTAINER_NAME = re.compile(f"[A-Za-z0-9][A-Za-z0-9_.-]*({PROJECT_SEPARATOR}[A-Za-z0-9_.-]+)?")
@@ -125,5 +126,4 @@ def is_valid_name(name: str) -> bool:
 
 
 def _listed(items: list[str]) -> str:
-    more = len(items) - MACHINES_NAMED_MAX
-    return ", ".join(items[:MACHINES_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    return shortlist(items, MACHINES_NAMED_MAX)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from meshcron.domain.reasons import shortlist
 from meshcron.errors import StartRefused
 from meshcron.formats.rows import BallotRow
 from meshcron.store.database import DATABASE, SUMS, WAL
@@ -110,6 +111,5 @@ def _first_salt(salts: bytes) -> int:
 
 
 def _pages(wrong: list[int]) -> str:
-    named = ", ".join(str(number) for number in wrong[:_PAGES_NAMED_MAX])
-    more = f" and {len(wrong) - _PAGES_NAMED_MAX} more" if len(wrong) > _PAGES_NAMED_MAX else ""
-    return f"page {named}{more} is" if len(wrong) == 1 else f"pages {named}{more} are"
+    named = shortlist([str(number) for number in wrong], _PAGES_NAMED_MAX)
+    return f"page {named} is" if len(wrong) == 1 else f"pages {named} are"

@@ -14,6 +14,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.limits import JOBS, Limit
 from meshcron.api.base.operation import JSON, Section, operation
 from meshcron.api.base.parameters import Parameter
+from meshcron.domain.reasons import shortlist
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
@@ -70,8 +71,7 @@ class RestoreHandler(Handler):
         await restore_jobs(service, self.caller, jobs)
         for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
             if names := [quote(one.name) async for one in paced(jobs.changes) if applies(jobs.job(one.name))]:
-                more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
-                warnings.append(f"{', '.join(names[:NAMES_SHOWN_MAX])}{more}: {text}")
+                warnings.append(f"{shortlist(names, NAMES_SHOWN_MAX)}: {text}")
         if warnings:
             self.set_header(WARNING.name, "; ".join(warnings))
         return encode([f"success create {one.name}" for one in jobs.changes]).decode()

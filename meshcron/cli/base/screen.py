@@ -14,7 +14,7 @@ import click
 
 from meshcron.cli.base import tables, times
 from meshcron.cli.base.tables import EMPTY, GAP, INDENT, Cell, Layout, pad, width, wrap
-from meshcron.domain.reasons import explained, reworded
+from meshcron.domain.reasons import explained, reworded, shortlist
 
 COLORS = {
     "success": "green",
@@ -242,8 +242,7 @@ def clean_lines(text: str) -> list[str]:
 
 def listed(names: Iterable[str], most: int = NAMES_SHOWN) -> str:
     """`a, b, c`, or `a, b and 7 more`. Duplicates are removed."""
-    unique = list(dict.fromkeys(names))
-    return ", ".join(unique[:most]) + (f" and {len(unique) - most} more" if len(unique) > most else "")
+    return shortlist(list(dict.fromkeys(names)), most)
 
 
 def pairs(values: object) -> str:

@@ -14,7 +14,7 @@ from meshcron.cli.base.tables import GAP, INDENT, READABLE_WIDTH, wrap
 from meshcron.cli.status.standalone import Json
 from meshcron.cli.status.state import reason, with_warning
 from meshcron.domain.problem_groups import Cause
-from meshcron.domain.reasons import names, sleep_words
+from meshcron.domain.reasons import and_more, names, shortlist, sleep_words
 from meshcron.formats.api_constants import MEMBER_STATUS
 
 UNKNOWN = "The status of the jobs is unknown"
@@ -110,13 +110,12 @@ def _print_jobs(screen: Screen, summary: Json) -> None:
         click.echo(INDENT + click.style(status.ljust(longest), fg=COLORS.get(status)) + GAP + text)
     shown = len(lines) + sum(len(group["jobs"]) - 1 for group in groups)
     if more := summary["warnings"] + summary.get("ok_with_warning", 0) - shown:
-        screen.line(f"{INDENT}and {more:,} more. Try: meshcron ls")
+        screen.line(f"{INDENT}{and_more(more, groups_digits=True)}. Try: meshcron ls")
 
 
 def _group_line(group: Json) -> str:
     cause, jobs = Cause(group["status"], group["exit_code"], group["error"]), group["jobs"]
-    more = f" and {len(jobs) - NAMED_MAX:,} more" if jobs[NAMED_MAX:] else ""
-    return f"{cause.headline(len(jobs))}: {cause.error} ({', '.join(jobs[:NAMED_MAX])}{more})"
+    return f"{cause.headline(len(jobs))}: {cause.error} ({shortlist(jobs, NAMED_MAX, groups_digits=True)})"
 
 
 def _wrapped(text: str, indent: int) -> list[str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from meshcron.domain.model import Job, Resource, ResourceKind, SealedSecret, StoredSecret
+from meshcron.domain.reasons import shortlist
 from meshcron.errors import Conflict, InvalidRequest
 
 Resources = Mapping[tuple[ResourceKind, str], Resource]
@@ -42,6 +43,5 @@ def check_unused(name: str, jobs: Iterable[Job]) -> None:
     """Raise Conflict if a job uses the secret `name`. Ad hoc commands (`meshcron exec`) do not count."""
     users = sorted(job.name for job in jobs if name in (job.secrets or {}) and job.listed)
     if users:
-        more = f" and {len(users) - NAMES_MAX} more" if len(users) > NAMES_MAX else ""
-        why = f"the secret {name!r} is in use by {', '.join(users[:NAMES_MAX])}{more}"
+        why = f"the secret {name!r} is in use by {shortlist(users, NAMES_MAX)}"
         raise Conflict("name", why, "remove it from these jobs first")

@@ -18,7 +18,7 @@ from meshcron.domain.excerpts import excerpt_of, last_steps
 from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
-from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, reason_of, reworded
+from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, and_more, reason_of, reworded
 from meshcron.domain.results import warning_words
 from meshcron.text.durations import short
 
@@ -299,7 +299,7 @@ def _attention_lines(message: Message) -> list[str]:
     lines = [one_line(line) for line in message.attention]
     unnamed = message.attention_count - len(lines)
     if unnamed > 0:
-        lines.append(f"and {unnamed} more")
+        lines.append(and_more(unnamed))
     return lines
 
 
@@ -444,8 +444,10 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
             yield notice.reason
         starting = "Only standalone jobs start" if notice.has_standalone else "No new runs start"
         yield f"{starting}, unless only {sender} is cut off from the others."
-    more = notice.job_count - len(notice.jobs)
-    yield f"Affected jobs: {one_line(', '.join(notice.jobs)) or 'none'}{f' and {more} more' if more else ''}"
+    jobs = one_line(", ".join(notice.jobs)) or "none"
+    if unnamed := notice.job_count - len(notice.jobs):
+        jobs += f" {and_more(unnamed)}"
+    yield f"Affected jobs: {jobs}"
 
 
 def _last_success(notice: Notice, zone: tzinfo) -> str:

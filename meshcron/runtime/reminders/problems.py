@@ -19,6 +19,7 @@ from meshcron.domain.diagnosis import TRY_DOCTOR
 from meshcron.domain.model import Instant
 from meshcron.domain.notices import NAMES_MAX, Outage, failing_receivers
 from meshcron.domain.pauses import time_words
+from meshcron.domain.reasons import and_more
 from meshcron.runtime.certificates import ServedCertificates
 from meshcron.runtime.crashes import Crashes
 from meshcron.runtime.notify.text import one_line, shortened
@@ -101,4 +102,4 @@ def describe(problems: Iterable[LastingProblem]) -> str:
 
 
 def _first(items: list[str]) -> list[str]:
-    return items if len(items) <= NAMES_MAX else [*items[:NAMES_MAX], f"and {len(items) - NAMES_MAX} more"]
+    return items if len(items) <= NAMES_MAX else [*items[:NAMES_MAX], and_more(len(items) - NAMES_MAX)]

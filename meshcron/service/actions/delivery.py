@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import shortlist
 from meshcron.domain.standalone import Holder
 from meshcron.service.cluster_views import FAILED, MemberView
 from meshcron.service.service import Service
@@ -71,7 +72,7 @@ def _warning(member: MemberView, holders: list[Holder], *, stops: bool, prefix: 
     until = "it is back" if is_offline else "it has received it"
     stored = [one for one in holders if one.number]
     names = sorted(prefix + one.job_name for one in stored or holders)
-    jobs = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
+    jobs = shortlist(names, NAMED_MAX)
     if not stored:
         return f"{state}, and has not received {jobs} yet"
     if stops or all(one.stage == "leaving" for one in stored):

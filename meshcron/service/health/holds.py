@@ -24,6 +24,7 @@ from meshcron.domain.reasons import (
     WAITING_FOR_REBOOT,
     WAITING_FOR_RETRY,
     WAITING_FOR_VOTERS,
+    and_more,
     is_wait_for_pause,
     names,
     sleep_words,
@@ -117,7 +118,7 @@ class Holds:
             first, *more = group
             status = None if kind[1] else NOTED.get(first.kind)
             text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
-            others = f" (and {len(more)} more)" if more and not kind[1] else ""
+            others = f" ({and_more(len(more))})" if more and not kind[1] else ""
             yield Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
 
     def _of_open(self, attrs: JobAttributes) -> Iterable[Hold]:

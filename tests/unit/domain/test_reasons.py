@@ -10,7 +10,7 @@ from meshcron.core.catalog.waiting import store
 from meshcron.core.leader.placement import intents, overlap
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import Reason, explained, reason_of, reworded
+from meshcron.domain.reasons import Reason, explained, reason_of, reworded, shortlist
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE
 from tests.unit.api.api_fake import FakeCluster
 
@@ -120,3 +120,16 @@ def test_displayed_reasons_contain_no_outdated_term():
 )
 def test_rewording_a_reason_for_display_keeps_its_details_and_names(stored, shown):
     assert reworded(stored) == shown
+
+
+@pytest.mark.parametrize(
+    ("items", "expected"),
+    [("", ""), ("a", "a"), ("ab", "a, b"), ("abc", "a, b and 1 more"), ("a" * 1202, "a, a and 1200 more")],
+    ids=["empty", "one", "full", "one too many", "thousands"],
+)
+def test_a_shortlist_counts_the_items_that_it_omits(items: str, expected: str) -> None:
+    assert shortlist(list(items), 2) == expected
+
+
+def test_a_shortlist_groups_the_digits_of_its_count_on_request() -> None:
+    assert shortlist(["a"] * 1202, 2, groups_digits=True) == "a, a and 1,200 more"

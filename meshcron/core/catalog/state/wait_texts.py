@@ -15,6 +15,7 @@ from meshcron.domain.reasons import (
     WAITING_FOR_RETRY,
     WAITING_FOR_TURN,
     WAITING_TO_START,
+    shortlist,
     sleep_words,
     waiting_text,
 )
@@ -147,8 +148,7 @@ def used_by(state: State, name: str) -> str:
 def uses_text(state: State, uses: Iterable[Execution]) -> str:
     """Name executions by their job and machine: `backup on laptop, scrub on nas`. Beyond three, they are counted."""
     named = list(dict.fromkeys(f"{state.job_name(one.uid)} on {one.agent}" for one in uses))
-    rest = len(named) - AGENTS_NAMED_MAX
-    return ", ".join(named[:AGENTS_NAMED_MAX]) + (f" and {rest} more" if rest > 0 else "")
+    return shortlist(named, AGENTS_NAMED_MAX)
 
 
 def awaited_text(state: State, uses: Sequence[Execution]) -> str:
