@@ -6,8 +6,7 @@ import re
 import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from functools import partial
-from typing import NamedTuple, cast
+from typing import Literal, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -51,6 +50,8 @@ CRON_SETTINGS = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_
 
 UMASK_IN_COMMAND = "the command sets the umask itself, because a machine has an older version or is offline"
 
+_BEGINS_WITH_USER = re.compile(r"(root|www-data|nobody)\s")
+
 _UNUSABLE = re.compile(r"[^\w-]+")
 
 _BEFORE_PROGRAM = re.compile(
@@ -93,6 +94,14 @@ class Planned(NamedTuple):
     words: str = ""
 
 
+class Imported(NamedTuple):
+    """The stored job that an earlier import has made of a line."""
+
+    job: Job
+    match: Literal["exact", "corrected", "misread"]
+    """Which form of the line the job has. `ImportPlan._find_imported` has an example of each."""
+
+
 class ImportPlan:
     """Plans the import of one crontab, for both the API and the web page."""
 
@@ -118,6 +127,7 @@ class ImportPlan:
         if not isinstance(taken, list):
             raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
         self._taken = {fields.name(name, "taken") for name in taken}
+        """The names of the jobs that belong to earlier lines or crontabs. No two lines get the same job."""
         self._stored: dict[tuple[str, str], list[Job]] = {}
         for job in (facts.job for facts in service.all_job_attributes()):
             if (job.tags or {}).get(HOST) == self._origin.agent:
@@ -129,17 +139,17 @@ class ImportPlan:
         lines = crontab.read(self._text, system=not user, dialect=dialect, root=user in {"", "root"})
         misread = {} if self._origin.debian else crontab.misread(self._text, lines, system=not user)
         ignored = self._ignored or (self._origin.debian and crontab.ignored_because(self._text, lines))
-        of_file = []
+        file_remarks = []
         if ignored:
-            of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
+            file_remarks.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
         elif "\r\n" in self._text:
-            of_file.append("cron treats a Windows line ending as part of the command; meshcron removes it")
+            file_remarks.append("cron treats a Windows line ending as part of the command; meshcron removes it")
         async for line in paced(lines):
             self._exit_codes.count_lock(line)
         found: list[Planned] = []
         async for line in paced(lines):
             try:
-                found.append(self._line(line, of_file, misread.get(line.number)))
+                found.append(self._line(line, file_remarks, misread.get(line.number)))
             except InvalidRequest as error:  # such as a job for 31 February, which cron accepts but never runs
                 found.append(Planned(line.number, "error", {}, (f"meshcron cannot import this job: {error}",)))
         return found
@@ -173,63 +183,147 @@ class ImportPlan:
             return await self._store(changed, job, caller)
         return planned
 
-    def _line(self, line: Line, of_file: list[str], misread: Line | None) -> Planned:
-        origin, service = self._origin, self._service
+    def _line(self, line: Line, file_remarks: list[str], misread: Line | None) -> Planned:
+        """The plan for one line. Raises InvalidRequest if meshcron would refuse its job.
+
+        `file_remarks` apply to all jobs of the crontab. `misread` is the line as Debian's cron would read it, if the
+        crontab belongs to another cron that reads it differently.
+        """
+        origin = self._origin
         if line.kind not in {"job", "taken"}:
-            why = "commented out: remove the # to import it" if line.kind == "off" else line.why
-            return Planned(line.number, "left" if line.kind == "idle" else line.kind, {}, (why,) if why else ())
+            return _without_job(line)
         if not origin.user and SYSTEM_SCRIPTS.search(line.command):
-            return Planned(line.number, "left", {}, ("a system maintenance job: leave it to cron",))
+            return _left_to_cron(line, "a system maintenance job: leave it to cron")
+
         body, remarks = _job(line, origin)
-        if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
+        if origin.user and _BEGINS_WITH_USER.match(line.command):
+            # "0 3 * * * root backup" was probably copied from /etc/crontab. Here it would run the program "root".
             remarks.append("the command begins with a user: for a system crontab, use --system or leave the user empty")
-        corrected = None if (same := self._same(body)) else self._corrected(line)
-        same = same or corrected
-        if not same and misread and (same := self._same(_job(misread, origin)[0])):
-            why = f"{same.name} was imported by Debian's rules and differs from this line. Delete it and import again"
+
+        imported = self._find_imported(line, body, misread)
+        stored = imported.job if imported else None
+        if imported and imported.match == "misread":
+            name = imported.job.name
+            why = f"{name} was imported by Debian's rules and differs from this line. Delete it and import again"
             if self._take_over and line.kind == "job":
-                self._taken.add(same.name)
-                return Planned(line.number, "left", {}, (f"stays with cron: {why}",))
+                # Taking over would replace the line with a job that does something else.
+                self._taken.add(name)
+                return _left_to_cron(line, f"stays with cron: {why}")
             remarks.append(why)
+
         body |= self._environment.settings(line, body)
-        changes = tuple(outdated(same, body)) if same else ()
-        failures = partial(self._exit_codes.remarks, line, is_corrected=bool(corrected))
-        if line.kind == "taken":
-            self._taken |= {same.name} if same else set()
-            off = f", but the job is disabled. Try: meshcron enable {same.name}" if same and same.disabled else ""
-            if (
-                same
-                and misread
-                and not corrected
-                and (same.schedule, same.command) != (body["schedule"], body["command"])
-            ):
-                off = f", but {same.name} was imported by Debian's rules and differs. Use --give-back, and import again"
-            more = (
-                (*failures(same), *self._environment.mail_remarks(line, origin.user or line.user, same)) if same else ()
-            )
-            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}", *changes, *more))
-        obstacle = _obstacle(origin.user or line.user, origin)
+        outdated_settings = tuple(outdated(stored, body)) if stored else ()
+        if line.kind == "taken":  # an earlier --take-over has commented the line out
+            return self._already_taken_over(line, body, imported, outdated_settings, misread)
+
+        # For example, the line belongs to alice, but the agent runs as bob. A plain import adds the job with a remark,
+        # because the job is disabled and cron still runs the line. Taking it over would stop it from running at all.
+        obstacle = _obstacle(self._user_of(line), origin)
         if obstacle and self._take_over:
-            return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
-        body["name"] = same.name if same else self._free_name(line.command)
-        job = with_source(forms.job_form(body), SOURCE)
-        if self._standalone and (why := _why_not_standalone(job, same)):
-            remarks.append(why)
-        elif self._standalone:
-            job, body["standalone"] = replace(job, standalone=True), True
-        service.schedules.check_job(PutJob(job=job))
+            return _left_to_cron(line, f"stays with cron: {obstacle}")
+
+        job, job_remarks = self._named_job(line, body, stored)
+        effective_job = stored or job  # an import never changes a stored job
+        all_remarks = (
+            *file_remarks,
+            obstacle,
+            *line.remarks,
+            *remarks,
+            *job_remarks,
+            *outdated_settings,
+            *self._failure_remarks(line, effective_job, imported),
+            *self._environment.remarks(line, self._user_of(line), effective_job),
+            clock_change_differs(job.schedule, job.timezone, self._year, origin.dialect),
+        )
+        return Planned(
+            line.number,
+            kind="same" if stored else "job",
+            body=body,
+            remarks=tuple(filter(None, all_remarks)),
+            job=None if stored else job,
+            words=self._job_cache.ahead(job, 0).words,
+        )
+
+    def _find_imported(self, line: Line, body: JsonObject, misread: Line | None) -> Imported | None:
+        """The stored job of a line, so that a repeated import adds no second job. `body` is the line's job today."""
+        if job := self._same(body):
+            return Imported(job, "exact")
+
+        # The user has changed the job as an earlier plan proposed. For example, the line is `test -e FILE && backup`,
+        # which fails without FILE, and the job has `if test -e FILE; then backup; fi`.
+        for corrected in corrections(line):
+            corrected_body, _ = _job(corrected, self._origin)
+            if job := self._same(corrected_body):
+                return Imported(job, "corrected")
+
+        # Earlier versions read every crontab by Debian's rules. For example, BusyBox runs all of `date +%F`, but
+        # Debian's cron ends a command at %, so the job has `date +`.
+        if misread:
+            misread_body, _ = _job(misread, self._origin)
+            if job := self._same(misread_body):
+                return Imported(job, "misread")
+        return None
+
+    def _already_taken_over(
+        self,
+        line: Line,
+        body: JsonObject,
+        imported: Imported | None,
+        outdated_settings: Iterable[str],
+        misread: Line | None,
+    ) -> Planned:
+        """The plan for a line that cron no longer runs. It adds no job, and reviews the stored job if there is one."""
+        state = "meshcron has taken it over"
+        if imported is None:  # for example, the user has deleted the job, or changed its schedule
+            return Planned(line.number, "off", {}, (state,))
+        job = imported.job
         self._taken.add(job.name)
-        if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
-            remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
-        remarks += [
-            *changes,
-            *failures(same or job),
-            *self._environment.remarks(line, origin.user or line.user, same or job),
-        ]
-        clock_change = clock_change_differs(job.schedule, job.timezone, self._year, origin.dialect)
-        all_remarks = filter(None, (*of_file, obstacle, *line.remarks, *remarks, clock_change))
-        words = self._job_cache.ahead(job, 0).words
-        return Planned(line.number, "same" if same else "job", body, tuple(all_remarks), None if same else job, words)
+
+        differs = (job.schedule, job.command) != (body["schedule"], body["command"])
+        if misread and differs and imported.match != "corrected":
+            state += f", but {job.name} was imported by Debian's rules and differs. Use --give-back, and import again"
+        elif job.disabled:  # then neither cron nor meshcron runs it
+            state += f", but the job is disabled. Try: meshcron enable {job.name}"
+
+        remarks = (
+            state,
+            *outdated_settings,
+            *self._failure_remarks(line, job, imported),
+            *self._environment.mail_remarks(line, self._user_of(line), job),
+        )
+        return Planned(line.number, "off", {}, remarks)
+
+    def _named_job(self, line: Line, body: JsonObject, stored: Job | None) -> tuple[Job, list[str]]:
+        """The valid job of a line, and remarks on the options of the import that do not take effect.
+
+        Reserves the job's name, and adds `name` and `standalone` to `body`. Raises InvalidRequest.
+        """
+        remarks: list[str] = []
+        body["name"] = stored.name if stored else self._free_name(line.command)
+        job = with_source(forms.job_form(body), SOURCE)
+        if self._standalone:
+            if why_not := _why_not_standalone(job, stored):
+                remarks.append(why_not)
+            else:
+                job = replace(job, standalone=True)
+                body["standalone"] = True
+        self._service.schedules.check_job(PutJob(job=job))
+        self._taken.add(job.name)
+
+        if stored:
+            stored_zone, wanted_zone = stored.timezone or "UTC", job.timezone or "UTC"
+            if stored_zone != wanted_zone:
+                remarks.append(f"the stored job has the time zone {stored_zone}, not {wanted_zone}")
+        return job, remarks
+
+    def _failure_remarks(self, line: Line, job: Job, imported: Imported | None) -> Iterable[str]:
+        """Why the job would fail in normal operation. cron ignores exit codes, but meshcron does not."""
+        is_corrected = imported is not None and imported.match == "corrected"
+        return self._exit_codes.remarks(line, job, is_corrected=is_corrected)
+
+    def _user_of(self, line: Line) -> str:
+        """The user that cron runs a line as: the crontab's owner, or the line's user column in a system crontab."""
+        return self._origin.user or line.user
 
     def _same(self, body: JsonObject) -> Job | None:
         """The stored job that was imported from this line, under any name. Its other settings may have changed."""
@@ -240,10 +334,6 @@ class ImportPlan:
             if alike and job.name not in self._taken and (wanted.env or {}).items() <= (job.env or {}).items():
                 return job
         return None
-
-    def _corrected(self, line: Line) -> Job | None:
-        """The stored job of a line, if it was changed as the plan proposes, so that no second job is added."""
-        return next(filter(None, (self._same(_job(one, self._origin)[0]) for one in corrections(line))), None)
 
     def _free_name(self, command: str) -> str:
         """A name made of the program and the machine."""
@@ -273,6 +363,17 @@ def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin
         own_user="" if facts is None else facts.get("meshcron.user", "root"),
         run_as=tuple(listed_users(facts or {})),
     )
+
+
+def _without_job(line: Line) -> Planned:
+    """The plan for a line that cron does not run: a setting, an error, or a line that is commented out or idle."""
+    why = "commented out: remove the # to import it" if line.kind == "off" else line.why
+    kind = "left" if line.kind == "idle" else line.kind  # an idle line is valid, but never runs: it may lack a command
+    return Planned(line.number, kind, {}, (why,) if why else ())
+
+
+def _left_to_cron(line: Line, remark: str) -> Planned:
+    return Planned(line.number, "left", {}, (remark,))
 
 
 def _why_not_standalone(job: Job, stored: Job | None = None) -> str:
