@@ -255,41 +255,98 @@ def _effect(row: Row, target: Target) -> str:
 
 
 def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
-    from meshcron.cli.machine.config_file import change, file_texts, undo  # noqa: PLC0415 - loads tomlkit
+    """Save changes, make a running agent reload them if it can, and report their effect. A value None unsets a key.
 
+    Raises Failure. If the reload fails, the files stay changed, unless that would break the shared web page.
+    """
     agent = target.agent
+    files, old_texts = _save(target, changes)
+    names = [name for name in changes if name in FILE_KEYS]  # `unset` can also remove a misspelled key from a file
+
+    reload_error = ""
+    if isinstance(agent, Running) and _needs_reload(target, names):
+        reloaded = running_config.reload(agent)
+        target = target._replace(agent=reloaded)
+        reload_error = _reload_error(reloaded)
+
+        # For example, the new share_cert does not match share_key. The page that is shared now must keep working.
+        has_refused = isinstance(reloaded, Running) and bool(reloaded.error)
+        affects_shared_page = bool(agent.share) and any(name in SHARE_KEYS for name in names)
+        if has_refused and affects_shared_page and files:
+            _restore(target.main, old_texts, agent)
+            raise Failure(f"nothing was changed: {reload_error}{_pair_hint(names)}", JOB_FAILED)
+
+    rows = _rows(target)
+    changed_rows = [rows[name] for name in names]
+    _report(screen, target, files, changed_rows)
+    _warn_of_voter_change(screen, changed_rows)
+    if isinstance(agent, Running):
+        pending = {row.key: row.value for row in changed_rows if row.state == "needs_restart"}
+        if warning := failover_warning(agent.directory, pending):
+            screen.warning(warning)
+    if reload_error:
+        raise Failure(f"the file is saved, but the reload failed: {reload_error}", JOB_FAILED)
+
+
+def _save(target: Target, changes: Mapping[str, Any]) -> tuple[list[Path], dict[Path, str]]:
+    """Return the files that were rewritten and, if an agent is running, their old texts. Raises Failure."""
+    from meshcron.cli.machine.config_file import change, file_texts  # noqa: PLC0415 - loads tomlkit
+
     try:
-        before = file_texts(target.main) if isinstance(agent, Running) else {}
+        texts = file_texts(target.main) if isinstance(target.agent, Running) else {}
         files = change(changes, target.main, target.overrides)
     except InvalidRequest as error:
         hint = f"; {error.hint}" if error.hint else ""
         raise Failure(f"nothing was changed: {error.field}: {error.why}{hint}", USAGE) from None
-    names = [name for name in changes if name in FILE_KEYS]
-    failure = ""
-    if isinstance(agent, Running) and any(_rows(target)[name].state == "needs_reload" for name in names):
-        target = target._replace(agent=(after := running_config.reload(agent)))
-        failure = after.why if isinstance(after, Unknown) else after.error if after else ""
-        if failure and isinstance(after, Running) and agent.share and files and not {*names}.isdisjoint(SHARE_KEYS):
-            undo(target.main, {file: before[file] for file in files})  # the shared page must keep working
-            running_config.reload(agent)
-            raise Failure(f"nothing was changed: {failure}{_pair_hint(names)}", JOB_FAILED)
-    rows, stored = _rows(target), _rows(Target(target.main, None, {}))
-    screen.result({"files": list(map(str, files)), "keys": [rows[name]._asdict() for name in names]})
+    return files, {file: text for file, text in texts.items() if file in files}
+
+
+def _restore(main: Path, old_texts: Mapping[Path, str], agent: Running) -> None:
+    """Undo `_save`, and make the agent read the old files again."""
+    from meshcron.cli.machine.config_file import undo  # noqa: PLC0415 - loads tomlkit
+
+    undo(main, old_texts)
+    running_config.reload(agent)
+
+
+def _needs_reload(target: Target, names: Sequence[str]) -> bool:
+    """Whether the agent uses an old value of one of these keys, and needs no restart for the new one."""
+    return any(_rows(target)[name].state == "needs_reload" for name in names)
+
+
+def _reload_error(reloaded: Running | Unknown | None) -> str:
+    """Why a reload has failed; "" = it has not."""
+    if reloaded is None:  # the agent has stopped meanwhile, and reads the files at its next start
+        return ""
+    if isinstance(reloaded, Unknown):  # for example, it did not confirm the reload in time
+        return reloaded.why
+    return reloaded.error
+
+
+def _report(screen: Screen, target: Target, files: Sequence[Path], rows: Sequence[Row]) -> None:
+    """Print the saved files, and the value and effect of each key."""
+    # With `--slots 2` among the agent's flags, `config set slots 8` has a row with 2, but must print "slots = 8".
+    in_files = _rows(Target(target.main, agent=None, overrides={}))
+
+    screen.result({"files": list(map(str, files)), "keys": [row._asdict() for row in rows]})
     screen.line(f"Saved {', '.join(map(str, files))}." if files else "No file needed a change.")
-    for name in names:
-        screen.line(f"{name} = {_shown(stored[name].value)}. {_effect(rows[name], target)}")
-    for name in names if files else ():
-        if warning := _warning(stored[name]):
-            screen.warning(warning)
-    if "voter" in names and (rows["voter"].in_use, rows["voter"].value) == ("never", "auto"):
+    for row in rows:
+        screen.line(f"{row.key} = {_shown(in_files[row.key].value)}. {_effect(row, target)}")
+    if files:
+        for row in rows:
+            if warning := _warning(in_files[row.key]):
+                screen.warning(warning)
+
+
+def _warn_of_voter_change(screen: Screen, rows: Sequence[Row]) -> None:
+    """A machine with `voter = "never"` is a worker, and no setting turns a worker back into a voter."""
+    voter = next((row for row in rows if row.key == "voter"), None)
+    if voter is None:
+        return
+    if voter.in_use == "never" and voter.value == "auto":
         screen.warning(STAYS_A_WORKER)
-    elif "voter" in names and (rows["voter"].in_use, rows["voter"].value) == ("auto", "never"):
+    elif voter.in_use == "auto" and voter.value == "never":
         screen.warning("after the restart, this machine can vote again only if you remove it and install it again")
-    pending = {name: rows[name].value for name in names if rows[name].state == "needs_restart"}
-    if isinstance(agent, Running) and (warning := failover_warning(agent.directory, pending)):
-        screen.warning(warning)
-    if failure:
-        raise Failure(f"the file is saved, but the reload failed: {failure}", JOB_FAILED)
 
 
 def _pair_hint(names: Sequence[str]) -> str:
