@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -39,6 +40,17 @@ REJOINS = (
 )
 
 
+class _Machine(NamedTuple):
+    """What this machine has before it accepts the invitation."""
+
+    identity: Identity
+    database: Loaded | None
+    cluster: str
+    """The ID of the cluster in its database; "" = none."""
+    found_key: FoundKey | None
+    """The cluster key that its agent would use. It may be outdated, or belong to another cluster."""
+
+
 def accept(config: Config, environment: Mapping[str, str], code: InvitationCode) -> str:
     """Configure the stopped agent to join the invitation's cluster at its next start. Returns a warning, or "".
 
@@ -48,49 +60,87 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
     data_dir = config.data_dir
     store = Store(data_dir, machine_id())
     try:
-        _refuse_other_owner(data_dir)
-        quarantine.finish(data_dir, quiet=True)
-        store.directory.lock()
-        store.directory.check_file_system()
-        loaded = store.open(new_identity) if (data_dir / DATABASE).exists() else None
-        identity = store.directory.identity(new_identity)
-        cluster = loaded.meta.get("cluster", loaded.mark.cluster) if loaded else ""
-        found = _own_key(config, environment)
-        key = found.key if found and _is_key_of(found.key, code) else None
-        own = loaded if code.is_for(cluster) else None
-        if key and own and not _was_removed(data_dir, own, identity, key, code):
-            return ""
-        if loaded and not own and (what := _use_of(loaded)):
-            raise StartRefused(IN_USE.format(what=what))
-        file, gates, put_key, warning = _key_file(config, found), code.gates, None, ""
-        if key is None:
-            _refuse_fixed(file, found)
-            key, gates = _redeem(config, code, identity)
-            put_key = prepare_private(file, key.text + "\n")
-            if own and not _was_removed(data_dir, own, identity, key, code):
-                put_key()  # for a member that has missed a change of the key
-                return ""
-        elif own:  # an old code in a script must not undo the removal
-            _, gates = _redeem(config, code, identity)
-        if cluster:
-            why = "this machine was invited " + ("again after its removal" if own else "to another cluster")
-            quarantined = quarantine.begin(data_dir, identity.node_id, why)
-            warning = REJOINS.format(quarantined=quarantined) if own else ""
-            if found and put_key:
-                quarantined.mkdir(mode=0o700)
-                write_private(quarantined / FILE_NAME, found.key.text + "\n")
-        if put_key:
-            put_key()
-            if config.ledger and found and is_inside(Path(found.source), data_dir):
-                Path(found.source).unlink()  # the key of the discarded cluster
-        store.close()
-        quarantine.finish(data_dir, quiet=True)
-        voter_note.note_invited(data_dir, gates)
+        machine = _open(store, config, environment)
+        return _accept(store, config, machine, code)
     except OSError as error:
         raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         store.close()
+
+
+def _open(store: Store, config: Config, environment: Mapping[str, str]) -> _Machine:
+    """Lock the data directory and read it. This creates an identity if there is none, but no database."""
+    data_dir = config.data_dir
+    _refuse_other_owner(data_dir)
+    quarantine.finish(data_dir, quiet=True)  # an interrupted call may have begun one
+    store.directory.lock()
+    store.directory.check_file_system()
+    database = store.open(new_identity) if (data_dir / DATABASE).exists() else None
+    identity = store.directory.identity(new_identity)
+    cluster = database.meta.get("cluster", database.mark.cluster) if database else ""
+    return _Machine(identity, database, cluster, _own_key(config, environment))
+
+
+def _accept(store: Store, config: Config, machine: _Machine, code: InvitationCode) -> str:
+    """Do what this machine needs to join, and return a warning or ""."""
+    data_dir, identity = config.data_dir, machine.identity
+    current_key = None
+    if machine.found_key and _is_key_of(machine.found_key.key, code):
+        current_key = machine.found_key.key
+    # Set if the machine is a member of the inviting cluster, or was one.
+    membership = machine.database if code.is_for(machine.cluster) else None
+
+    if membership and current_key and not _was_removed(data_dir, membership, identity, current_key, code):
+        return ""  # for example, a setup script runs again on a member: nothing changes
+    if machine.database and not membership and (use := _use_of(machine.database)):
+        raise StartRefused(IN_USE.format(what=use))
+    key_file = _key_file(config, machine.found_key)
+
+    install_key: Callable[[], None] | None = None
+    if current_key is None:
+        _refuse_fixed(key_file, machine.found_key)
+        new_key, gates = _redeem(config, code, identity)
+        # Only this step needs disk space for the key. The old key stays in place until `install_key` is called.
+        install_key = prepare_private(key_file, new_key.text + "\n")
+        if membership and not _was_removed(data_dir, membership, identity, new_key, code):
+            install_key()  # a member has missed a change of the key: it gets the new key, and keeps its data
+            return ""
+    elif membership:
+        # A removed machine still has the key, but needs a valid invitation: an old code in a script must not undo the
+        # removal.
+        _, gates = _redeem(config, code, identity)
+    else:
+        # For example, the key was copied to a new machine. It needs only the addresses, so the code is not redeemed.
+        gates = code.gates
+
+    warning = ""
+    if machine.cluster:
+        quarantined = _begin_quarantine(data_dir, machine, was_member=bool(membership), saves_key=bool(install_key))
+        if membership:
+            warning = REJOINS.format(quarantined=quarantined)
+    if install_key:
+        install_key()
+        _delete_old_key(config, machine.found_key)
+    store.close()  # `finish` needs the lock, and moves the database
+    quarantine.finish(data_dir, quiet=True)
+    voter_note.note_invited(data_dir, gates)
     return warning
+
+
+def _begin_quarantine(data_dir: Path, machine: _Machine, *, was_member: bool, saves_key: bool) -> Path:
+    """Plan to move the database away, and return its future directory. `saves_key`: copy the old key there, if any."""
+    why = "this machine was invited " + ("again after its removal" if was_member else "to another cluster")
+    quarantined = quarantine.begin(data_dir, machine.identity.node_id, why)
+    if saves_key and machine.found_key:
+        quarantined.mkdir(mode=0o700)
+        write_private(quarantined / FILE_NAME, machine.found_key.key.text + "\n")
+    return quarantined
+
+
+def _delete_old_key(config: Config, old_key: FoundKey | None) -> None:
+    """On etcd the new key is outside the data directory, so it has not replaced an old key inside of it."""
+    if config.ledger and old_key and is_inside(Path(old_key.source), config.data_dir):
+        Path(old_key.source).unlink()
 
 
 def _was_removed(data_dir: Path, loaded: Loaded, identity: Identity, key: ClusterKey, code: InvitationCode) -> bool:
