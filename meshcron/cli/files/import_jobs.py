@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 from msgspec.structs import replace
@@ -47,6 +47,16 @@ OLD_LEADER = (
 RECOMMEND_STANDALONE = (
     "Recommended: add --standalone. Each machine then starts its jobs even without the cluster, as cron does"
 )
+
+
+class _UnmatchedLine(NamedTuple):
+    """A line to give back, for which one dialect has found no stored job."""
+
+    names: dict[int, str]
+    """The jobs of its crontab by line number, where a match is recorded."""
+    number: int
+    planned_job: dict[str, Any]
+    """The job that an import in that dialect would add."""
 
 
 @click.group("import", cls=Group)
@@ -289,34 +299,53 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     screen.note(f"{len(rows)} given back: {outcome}")
 
 
-def _jobs_of(client: Client, found: Sequence[Crontab], numbers: Sequence[Sequence[int]]) -> list[dict[int, str]]:
-    """The job of each of these lines of each crontab; "" = it has none. The machine's dialect is tried first, and then
-    the others, because the import may have used one of them."""
+def _jobs_of(client: Client, crontabs: Sequence[Crontab], numbers: Sequence[Sequence[int]]) -> list[dict[int, str]]:
+    """The job of each of these lines of each crontab, such as [{3: "backup-db1", 4: ""}]; "" = the line has none.
+
+    A dry run of the import finds them. Each crontab's own dialect is tried first, and then the others, because the
+    import may have used one of them.
+    """
     jobs = [dict.fromkeys(lines, "") for lines in numbers]
-    used: list[str] = []
-    unmatched: list[tuple[dict[int, str], dict[str, Any]]] = []
-    for dialect in ("", *DIALECTS):
-        for one, names in zip(found, jobs, strict=True):
-            if all(names.values()) or dialect == one.cron or is_anacrontab(one.text):
+    used: list[str] = []  # of two equal lines, the second must not get the job of the first
+    unmatched: list[_UnmatchedLine] = []
+    for other_dialect in ("", *DIALECTS):
+        for source, names in zip(crontabs, jobs, strict=True):
+            is_complete = all(names.values())
+            was_tried = other_dialect == source.cron
+            if is_complete or was_tried or is_anacrontab(source.text):
                 continue
-            [plan], _ = _import(
-                client, [replace(one, cron=dialect or one.cron)], dry_run=True, take_over=False, used=used
-            )
+            in_dialect = replace(source, cron=other_dialect or source.cron)
+            [plan], _ = _import(client, [in_dialect], dry_run=True, take_over=False, used=used)
             for line in plan:
-                if line["kind"] == "same":
-                    used.append(line["job"]["name"])
-                    if names.get(line["line"]) == "":
-                        names[line["line"]] = used[-1]
-                elif line["job"]:
-                    unmatched.append((names, line))
-    unmatched = [(names, line) for names, line in unmatched if names.get(line["line"]) == ""]
-    orphans = _without_machine(client) if unmatched else []
-    for names, line in unmatched:
-        alike = (job for job in orphans if all(job[key] == line["job"][key] for key in ("schedule", "command")))
-        if not names[line["line"]] and (orphan := next(alike, None)):
-            orphans.remove(orphan)
-            names[line["line"]] = orphan["name"]
+                number, job = line["line"], line["job"]
+                needs_job = number in names and not names[number]
+                if line["kind"] == "same":  # the line has a stored job
+                    used.append(job["name"])
+                    if needs_job:
+                        names[number] = job["name"]
+                elif job and needs_job:
+                    unmatched.append(_UnmatchedLine(names, number, job))
+    _match_stranded_jobs(client, unmatched)
     return jobs
+
+
+def _match_stranded_jobs(client: Client, unmatched: Sequence[_UnmatchedLine]) -> None:
+    """Give each line that still has no job a job with its schedule and command whose machine no longer exists.
+
+    For example, db1 was renamed after the import. The dry run looks only at jobs with the new name, and finds none.
+    """
+    remaining = [line for line in unmatched if not line.names[line.number]]  # a later dialect may have matched
+    if not remaining:
+        return
+    stranded = _without_machine(client)
+    for line in remaining:
+        if line.names[line.number]:  # a line is listed once for each dialect that can read it
+            continue
+        for job in stranded:
+            if job["schedule"] == line.planned_job["schedule"] and job["command"] == line.planned_job["command"]:
+                line.names[line.number] = job["name"]
+                stranded.remove(job)
+                break
 
 
 def _without_machine(client: Client) -> list[dict[str, Any]]:
