@@ -82,29 +82,48 @@ def pause(
     if local:
         _pause_locally(client, screen, names, tags, end)
         return
+
+    is_whole_cluster = not names and not tags  # --on has become a tag
     before = _before_change(client, names, tags, needs_body=bool(names or tags or end))
     if wait and "drained" not in before:
         raise Failure("this agent is too old for --wait, so nothing was paused. Try: upgrade meshcron there", USAGE)
     members = client.get(url_path("members")) if tags else []
-    if agent and agent not in (known := [one["Name"] for one in members]):
+    if agent and agent not in (known := [member["Name"] for member in members]):
         raise unknown_machine(agent, known)
-    end |= {"drain": True} if wait else {}
-    response = _change(client, screen, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
-    if not (names or tags or response.get("allow_new_jobs")):
+
+    options = dict(end)
+    if wait:
+        options["drain"] = True
+    if is_whole_cluster:
+        options["allow_new_jobs"] = True
+    response = _change(client, screen, "pause", names, tags, options)
+    if is_whole_cluster and not response.get("allow_new_jobs"):
         screen.warning(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
         )
-    selection = (on_as_typed(), agent) if agent else (*names, *_tag_options(tags))
-    undo = shlex.join(["meshcron", "resume", *selection])
+
+    undo = _resume_command(names, tags, agent)
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f"{message}. To resume: {undo}")
+    _warn_of_unused_tags(screen, tags, members)
+    try:
+        if wait and agent:
+            response = _wait_until_unused(client, screen, agent, response)
+        screen.result(response)
+    except KeyboardInterrupt:
+        raise Failure(f"stopped waiting; the pause stays. To resume: {undo}", INTERRUPTED) from None
+
+
+def _warn_of_unused_tags(screen: Screen, tags: dict[str, str], members: list[dict[str, Any]]) -> None:
     for tag in _tag_pairs(tags):
         if not _selected([tag], members):
             screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
-    try:
-        screen.result(_wait_until_unused(client, screen, agent, response) if wait and agent else response)
-    except KeyboardInterrupt:
-        raise Failure(f"stopped waiting; the pause stays. To resume: {undo}", INTERRUPTED) from None
+
+
+def _resume_command(names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> str:
+    """The command that ends a pause, such as `meshcron resume --on db1`."""
+    selection = (on_as_typed(), agent) if agent else (*names, *_tag_options(tags))
+    return shlex.join(["meshcron", "resume", *selection])
 
 
 def _end(screen: Screen, length: str | None, until: str | None) -> dict[str, object]:
