@@ -108,10 +108,11 @@ def apply(
         screen.warning(f"found no jobs in {', '.join(map(input_name, paths))}, so there is nothing to apply")
     if not source:
         raise click.UsageError("--source needs a name")
+
     pruned = _prunable(client, list(known.values()), source) if prune else []
     jobs = _in_order(client, known, set(pruned))
     changes = planned(client, jobs, source)
-    if pruned and not (jobs or yes or dry_run):
+    if pruned and not jobs and not yes and not dry_run:  # for example, -f names an empty directory by mistake
         message = f"these files contain no jobs, and --prune would delete all {len(pruned)} of this source"
         raise Failure(f"{message}. If that is intended, add --yes", USAGE)
     plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in pruned)]
@@ -123,20 +124,30 @@ def apply(
     if dry_run:
         screen.note(f"Nothing was changed. Without --dry-run: {summary(plan)}")
         return
-    asks = bool(pruned) and not yes and sys.stdin.isatty()
-    if asks and not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
-        raise Failure("nothing was changed", INTERRUPTED)
+
+    # With --prune, a terminal is asked. A script without --yes is not stopped, but gets a warning after the deletion.
+    is_confirmed = yes
+    if pruned and not yes and sys.stdin.isatty():
+        if not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
+            raise Failure("nothing was changed", INTERRUPTED)
+        is_confirmed = True
     store(client, jobs, changes, source)
+    _delete(client, screen, pruned, source, is_confirmed=is_confirmed)
+    screen.line(summary(plan))
+    created = [known[change["name"]] for change in changes if change["action"] == "create"]
+    _warn_of_past_times(client, screen, created)
+
+
+def _delete(client: Client, screen: Screen, pruned: Sequence[str], source: str, *, is_confirmed: bool) -> None:
+    """Delete the jobs that --prune has selected, and print the command that restores them."""
     with restorable(client, screen) as deleted:
         for at in range(0, len(pruned), SENT_JOBS_MAX):
             names = pruned[at : at + SENT_JOBS_MAX]
             _write(client, {"jobs": [], "source": source, "prune": names})
             deleted.update(names)
-            if not yes and not asks:
+            if not is_confirmed:
                 what = f"--prune deleted these jobs and their history without confirmation: {', '.join(names)}"
                 screen.warning(f"{what}. Add --yes if that is intended, or --dry-run to check first")
-    screen.line(summary(plan))
-    _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
 
 
 def _warn_of_mistakes(screen: Screen, known: Mapping[str, FileJob], changes: Sequence[Job]) -> None:
