@@ -90,23 +90,47 @@ def _for_terminal(screen: Screen, job: Json) -> Iterable[str]:
 
 
 def _for_pipe(screen: Screen, job: Json, *, has_agent: bool) -> Iterable[str]:
-    problem, activity, result = _problem(job), _activity(screen, job), _result(job)
+    """The parts of the state in their order. `state` drops the empty and the repeated ones."""
+    problem = _problem(job)
+    activity = _activity(screen, job)
     waits_for = [] if job["disabled"] else job.get("waits_for") or []
-    is_stranded = not (has_agent or waits_for or activity or job.get("health", {}).get("asleep"))
-    is_asleep = _is_only_asleep(job)
-    is_outdated = hides_result(job) and not is_asleep
+    # Without an online machine, the next tick is skipped. Say so only if nothing else explains what the job does.
+    is_explained = waits_for or activity or job.get("health", {}).get("asleep")
+    is_stranded = not has_agent and not is_explained
+
     yield problem
-    if is_asleep and job["status"] != "running" and job["health"]["status"] != SKIPPED:
-        yield from (job["health"]["result"], activity if job.get("wait_reason") else "")
-    elif activity:
-        yield "" if is_outdated and activity == _skipped(job) and job["skip_reason"].startswith("paused") else activity
-    elif not problem and (_last_run(job)["status"] in FAILURES or not (is_stranded or is_outdated)):
-        yield _held(job) or result
-    yield NO_AGENT if is_stranded else ""
-    if waits_for:
-        yield f"waits for {', '.join(waits_for) if len(waits_for) <= NAMED_MAX else f'{len(waits_for)} agents'}"
+    yield from _activity_or_result(job, activity, has_problem=bool(problem), is_stranded=is_stranded)
+    if is_stranded:
+        yield NO_AGENT
+    if len(waits_for) > NAMED_MAX:
+        yield f"waits for {len(waits_for)} agents"
+    elif waits_for:
+        yield f"waits for {', '.join(waits_for)}"
     yield first_note(screen, job)
     yield _asleep(job)
+
+
+def _activity_or_result(job: Json, activity: str, *, has_problem: bool, is_stranded: bool) -> list[str]:
+    """For piped output: what a job is doing, or else how its last run ended, unless that would mislead."""
+    is_only_asleep = _is_only_asleep(job)
+    if is_only_asleep and job["status"] != "running" and job["health"]["status"] != SKIPPED:
+        # For example, the job succeeded, and now its laptop sleeps. That is normal, so the state begins with "success".
+        result = job["health"]["result"]
+        return [result, activity] if job.get("wait_reason") else [result]
+
+    # For example, the machine of a standalone job has not reported, or has paused the job locally. A note says so.
+    is_outdated = hides_result(job) and not is_only_asleep
+    if activity:
+        was_skipped_by_pause = activity == _skipped(job) and job["skip_reason"].startswith("paused")
+        return [] if is_outdated and was_skipped_by_pause else [activity]
+    if has_problem:  # it takes the place of the result, as in "failed on db1" or "overdue"
+        return []
+
+    # An old "success" would suggest that all is well. An old failure is still worth showing.
+    has_failed = _last_run(job)["status"] in FAILURES
+    if (is_stranded or is_outdated) and not has_failed:
+        return []
+    return [_held(job) or _result(job)]
 
 
 def _problem(job: Json) -> str:
