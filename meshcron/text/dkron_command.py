@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 OPERATORS = ";&|<>"
 SPACES = " \t\r\n"
+QUOTES = "'\""
 
 GROUP_ENDS = {"`": "`", "(": ")"}
 """The first and the last character of a substitution."""
@@ -32,29 +33,50 @@ class Split(NamedTuple):
 def split(command: str) -> Split:
     """Unlike in a shell, a backslash escapes any character in double quotes, and a substitution is literal text."""
     arguments: list[str] = []
-    argument, start, is_valid = "", 0, True
-    quote = group = ""  # the characters that end the open quotation and the open substitution
-    chars = enumerate(command + " ")
+    argument = ""
+    start = 0  # where `argument` begins in the command
+    quote = ""  # the character that ends the open quotation
+    group = ""  # the character that ends the open substitution; a quotation and a substitution are never both open
+    is_valid = True
+
+    chars = enumerate(command + " ")  # the added space ends the last argument
     for at, char in chars:
         if char == "\\" and quote != "'":
             _, escaped = next(chars)
-            argument += char + escaped if group else ESCAPES.get(escaped, escaped)
-        elif char in (quote or "'\"") and not group:
-            quote = "" if quote else char
+            argument += char + escaped if group else ESCAPES.get(escaped, escaped)  # a substitution keeps backslashes
+        elif char == quote:
+            quote = ""
         elif quote:
             argument += char
+        elif char in QUOTES and not group:
+            quote = char
         elif group or char not in SPACES + OPERATORS:
-            is_valid = is_valid and not _is_stray_parenthesis(char, argument, group)
-            group = "" if char == group else group or GROUP_ENDS.get(char, "")
+            # `echo $(date; id)` has two arguments: spaces, operators and quotes are plain text in a substitution.
+            if _is_stray_parenthesis(char, argument, group):
+                is_valid = False
+            group = _group_after(char, group)
             argument += char
         else:
-            is_descriptor = char == ">" and argument.isascii() and argument.isdigit()  # as in 2>&1
-            if at > start and not is_descriptor:
+            # A space or an operator ends the argument. In `backup 2>&1`, the 2 belongs to the dropped text.
+            is_descriptor = char == ">" and argument.isascii() and argument.isdigit()
+            has_argument = at > start  # also for the empty argument '', but not between two spaces
+            if has_argument and not is_descriptor:
                 arguments.append(argument)
             if char in OPERATORS or at == len(command):
-                return Split(arguments if is_valid else [], command[start if is_descriptor else at :])
-            argument, start = "", at + 1
+                dropped = command[start:] if is_descriptor else command[at:]
+                return Split(arguments if is_valid else [], dropped)
+            argument = ""
+            start = at + 1
+
+    # An unclosed quotation or substitution, or a final backslash, has consumed the added space.
     return Split([], "")
+
+
+def _group_after(char: str, group: str) -> str:
+    """The character that ends the substitution that is open after `char`; "" = none is. Substitutions do not nest."""
+    if not group:
+        return GROUP_ENDS.get(char, "")
+    return "" if char == group else group
 
 
 def _is_stray_parenthesis(char: str, argument: str, group: str) -> bool:
