@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 import click
 
@@ -127,30 +127,50 @@ def _candidates(
         except ValueError as error:
             screen.warning(f"{name}: skipped, because {error}")
             continue
-        in_container = {
-            key: one
-            for key, one in earlier.items()
-            if key not in known and one.get("container") in {job.target, body["container"]}
-        }
-        renamed = (key for key, one in in_container.items() if key not in original_names and _is_same(one, body))
-        if current := name if name in in_container else next(renamed, ""):
+        unclaimed = {key: stored for key, stored in earlier.items() if key not in known}
+        if current := _imported_as(job, body, unclaimed, original_names):
             screen.note(f"{name}: already imported" + ("" if current == name else f" as {current}"))
             known[current] = name
             continue
         if name in taken:
             screen.warning(f"{name}: {NAME_IN_USE}")
             continue
+
         if doubts := list(setup.doubts(job)):
-            screen.warning(f"{name}: skipped, because {'. Also, '.join(doubts)}")
-            for versions, schedule in setup.readings(body["schedule"]).items():
-                if is_schedule(schedule):
-                    screen.note(f"  {f'For {versions}' if versions else 'To add it'}: {_add_command(body, schedule)}")
+            _explain_doubts(screen, setup, body, doubts)
         else:
             taken.add(name)
             new.append(FileJob(job.container, body, "", {}))
         if ignored := sorted(job.values.keys() - KEYS):
             screen.warning(f"{name}: these labels are not imported: {', '.join(ignored)}")
     return new, known
+
+
+def _imported_as(job: Labelled, body: Job, earlier: Mapping[str, Job], original_names: Container[str]) -> str:
+    """The current name of the job that an earlier import has made of `job`; "" = there is none.
+
+    `body` is what `job` becomes today. `original_names` are the names that the import gives to all of Ofelia's jobs.
+    """
+    containers = {job.target, body["container"]}
+    in_container = {name: stored for name, stored in earlier.items() if stored.get("container") in containers}
+    if body["name"] in in_container:  # the name suffices, even if the user has changed the schedule or the command
+        return str(body["name"])
+
+    # For example, the user has renamed db-dump to nightly-dump. A stored db-vacuum is no candidate, even with the same
+    # fields, if Ofelia has a job vacuum in the container db.
+    for name, stored in in_container.items():
+        if name not in original_names and _is_same(stored, body):
+            return name
+    return ""
+
+
+def _explain_doubts(screen: Screen, setup: Setup, body: Job, doubts: Sequence[str]) -> None:
+    """Say why a job is skipped, and print a command that adds it for each valid meaning of its schedule."""
+    screen.warning(f"{body['name']}: skipped, because {'. Also, '.join(doubts)}")
+    for versions, schedule in setup.readings(body["schedule"]).items():
+        if is_schedule(schedule):
+            label = f"For {versions}" if versions else "To add it"
+            screen.note(f"  {label}: {_add_command(body, schedule)}")
 
 
 def _is_same(exported: Job, body: Job) -> bool:
