@@ -114,37 +114,43 @@ class JobsPage(Page):
 
     async def get(self) -> None:
         """Shows one page of the list."""
-        asked, begin = {name: self.query.text(name) or "" for name in PARAMETERS}, self.query.whole("from") or 0
+        asked = {name: self.query.text(name) or "" for name in PARAMETERS}
+        begin = self.query.whole("from") or 0
         asked["status"] = ALIASES.get(asked["status"], asked["status"])
         jobs, now_us = self.job_cache.jobs(), self.context.wall_clock_us()
-        tags, matching = set[str](), list[JobAttributes]()
-        async for one in paced(jobs):
-            own = {f"{key}={value}" for key, value in without_counts(one.job.tags).items()}
-            tags |= own
-            if asked["tag"] in {"", *own} and self._matches(one.job, asked["q"], in_words=len(jobs) <= JOBS_MAX):
-                matching.append(one)
-        by_uid = await of_all(self.job_cache.statuses(now_us), matching)
-        counts, offline = count_groups(by_uid.values()), self.context.service.offline()
-        chosen = [one for one in matching if not asked["status"] or is_in(by_uid[one.uid], asked["status"])]
-        sorts = {column.sort for column in COLUMNS} - {"", *(SLOW_SORTS if len(chosen) > JOBS_MAX else ())}
+
+        # The status filters show the counts of `matching`, so selecting Failed does not change the others' counts.
+        matching, all_tags = await self._matching(jobs, asked["tag"], asked["q"])
+        statuses = await of_all(self.job_cache.statuses(now_us), matching)
+        filters = _status_filters(count_groups(statuses.values()), len(matching), asked["status"])
+        offline = self.context.service.offline()
+        chosen = matching
+        if asked["status"]:
+            chosen = [listed for listed in matching if is_in(statuses[listed.uid], asked["status"])]
+
+        sorts = _offered_sorts(len(chosen))
         sort = asked["sort"] if asked["sort"].removeprefix("-") in sorts else "status"
         grouping = GROUPINGS.get(asked["group"], GROUPINGS[""])
-        headings = {one.uid: grouping.heading(one.job) async for one in paced(chosen)}
-        failed = await self.job_cache.groups.failed(
-            (one, by_uid[one.uid]) for one in (chosen if asked["status"] == "failed" else ())
-        )
-        chosen = await self._sorted(_by_error(chosen, failed) if sort == "status" else chosen, sort, by_uid, now_us)
-        chosen.sort(key=lambda one: (not headings[one.uid], headings[one.uid]))
+        headings = {listed.uid: grouping.heading(listed.job) async for listed in paced(chosen)}
+        with_errors = chosen if asked["status"] == "failed" else []  # only that filter shows the errors
+        failed = await self.job_cache.groups.failed((listed, statuses[listed.uid]) for listed in with_errors)
+
+        # Each sort is stable, so the last one counts most: by heading (the empty one last), by column, and by error.
+        if sort == "status":
+            chosen = list(_by_error(chosen, failed))
+        chosen = await self._sorted(chosen, sort, statuses, now_us)
+        chosen.sort(key=lambda listed: (not headings[listed.uid], headings[listed.uid]))
+
         rows = [
-            self._row(one, by_uid[one.uid], headings[one.uid], offline, now_us)
-            async for one in paced(chosen[begin : begin + PAGE_JOBS])
+            self._row(listed, statuses[listed.uid], headings[listed.uid], offline, now_us)
+            async for listed in paced(chosen[begin : begin + PAGE_JOBS])
         ]
         names = {row.job.name for row in rows}
         self.show_page(
             "jobs.html",
             "Jobs",
             rows=rows,
-            failed={one.name: one for one in failed if one.name in names},
+            failed={job.name: job for job in failed if job.name in names},
             errors_max=ERRORS_MAX,
             has_group_actions=self._leader_has_this_version(),
             confirmation=confirmations.shown(self),
@@ -153,19 +159,14 @@ class JobsPage(Page):
             chosen_count=len(chosen),
             begin=begin,
             page_length=PAGE_JOBS,
-            filters=[("", "All", len(matching))]
-            + [
-                (key, label, counts[key])
-                for key, label in FILTERS.items()
-                if counts[key] or key in {*ALWAYS_OFFERED, asked["status"]}
-            ],
+            filters=filters,
             columns=COLUMNS,
             sorts=sorts,
             sort=sort,
             groupings=GROUPINGS,
             grouping=grouping,
             group_sizes=Counter(headings.values()),
-            tags=sorted(tags),
+            tags=sorted(all_tags),
             asked=asked,
             url=lambda **changes: links.page_url("jobs", **(asked | changes)),
             where=where,
@@ -216,6 +217,21 @@ class JobsPage(Page):
         """The leader handles the form, and an older one refuses the group actions on this page."""
         cluster = self.context.service.cluster
         return all(one.version == cluster.agent_view().version for one in cluster.member_views() if one.leader)
+
+    async def _matching(
+        self, jobs: Sequence[JobAttributes], tag: str, search: str
+    ) -> tuple[list[JobAttributes], set[str]]:
+        """The jobs that have `tag`, such as "role=web", and match `search`; "" = any. Also the tags of all jobs."""
+        matching: list[JobAttributes] = []
+        all_tags: set[str] = set()
+        async for listed in paced(jobs):
+            tags = {f"{key}={value}" for key, value in without_counts(listed.job.tags).items()}
+            all_tags |= tags
+            if tag and tag not in tags:
+                continue
+            if self._matches(listed.job, search, in_words=len(jobs) <= JOBS_MAX):
+                matching.append(listed)
+        return matching, all_tags
 
     def _matches(self, job: Job, search: str, *, in_words: bool) -> bool:
         """`in_words`: also search the schedule in words, which is slow."""
@@ -273,6 +289,20 @@ class JobsPage(Page):
 
     def _next_us(self, attributes: JobAttributes, now_us: int) -> int:
         return next(iter(self.job_cache.next_ticks(attributes, now_us, 1)), 0)
+
+
+def _status_filters(counts: Mapping[str, int], total: int, selected: str) -> list[tuple[str, str, int]]:
+    """The key, label and count of each status filter to offer. The selected filter stays, even without jobs."""
+    filters = [("", "All", total)]
+    for key, label in FILTERS.items():
+        if counts[key] or key in ALWAYS_OFFERED or key == selected:
+            filters.append((key, label, counts[key]))
+    return filters
+
+
+def _offered_sorts(job_count: int) -> set[str]:
+    sorts = {column.sort for column in COLUMNS if column.sort}
+    return sorts - SLOW_SORTS if job_count > JOBS_MAX else sorts
 
 
 def _by_error(jobs: Sequence[JobAttributes], failed: Sequence[FailedJob]) -> Sequence[JobAttributes]:
