@@ -93,17 +93,30 @@ class RunPage(Page):
             waits = reworded(service.wait_reasons(name).get(run_id, "")) if attributes else ""
             self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=waits, advice=advice)
             return
+
+        # A run can outlive its job. Then there is no `view`, even if a new job has the same name.
         view = service.job(name) if attributes and attributes.uid == executions[0].uid else None
-        others = job_cache.runs(attributes, times.now_us) if attributes else []
-        run = next((one for one in others if one.run_id == run_id and one.resolved), run_of(executions, times.now_us))
-        part = next((one for one in run.parts if one.id == self.query.text("of")), run.decisive_part)
-        execution = next(one for one in executions if one.public_id == part.id)
-        offline, usual = service.offline(), usual_us(others)
+        recent_runs = job_cache.runs(attributes, times.now_us) if attributes else []
+        run = _summary(run_id, executions, recent_runs, times.now_us)
+
+        # The page shows the details of one machine and attempt: the one in `?of=`, if the run has it.
+        part = next((part for part in run.parts if part.id == self.query.text("of")), run.decisive_part)
+        execution = next(execution for execution in executions if execution.public_id == part.id)
+        offline, usual = service.offline(), usual_us(recent_runs)
         state = states.of_run(run.status, run.parts, offline)
-        is_skipped, machines = part.status == "skipped", [part.agent] if part.agent else []
-        if (retry_on := machines_to_retry(run)) and view:
+
+        # For example, the run succeeded on web1, failed on web2 and was missed by web3: retry on web2 and web3.
+        retry_on = machines_to_retry(run)
+        if retry_on and view:
             retry_on = sorted({*retry_on, *missed_machines(service, view.job, executions)})
-        last_us = max(execution.scheduled_wall_us, execution.until_wall_us)
+
+        outcome = _outcome(run, state, usual, times)
+        absent = []
+        if view and part.status == "skipped":
+            machines = [part.agent] if part.agent else []
+            last_us = max(execution.scheduled_wall_us, execution.until_wall_us)  # a record can cover several ticks
+            absent = await absences(service, view.job, execution.reason, machines, last_us)
+
         self.show_page(
             "run.html",
             name,
@@ -111,10 +124,8 @@ class RunPage(Page):
             advice=advice,
             run=run,
             state=state,
-            outcome=_outcome(run, state, usual, times),
-            absent=await absences(service, view.job, execution.reason, machines, last_us)
-            if view and is_skipped
-            else [],
+            outcome=outcome,
+            absent=absent,
             part=part,
             execution=execution,
             offline_ids=offline,
@@ -241,6 +252,14 @@ def _is_kill_pending(executions: Sequence[Execution], offline: Container[str]) -
     """Whether the whole run is to be killed, and an offline machine has yet to receive that order."""
     unfinished = [one for one in executions if not one.status.final]
     return all(one.stop == "kill" for one in unfinished) and any(one.node_id in offline for one in unfinished)
+
+
+def _summary(run_id: str, executions: Sequence[Execution], recent: Sequence[RunSummary], now_us: int) -> RunSummary:
+    """The summary of a run. Its executions do not tell whether its failure was resolved, but the job's runs do."""
+    for run in recent:
+        if run.run_id == run_id and run.resolved:
+            return run
+    return run_of(executions, now_us)
 
 
 def machines_to_retry(run: RunSummary) -> list[str]:
