@@ -72,29 +72,58 @@ class Ticks:
         return outcome
 
     def _holds(self, state: JobState, item: Intent) -> bool:
-        """Whether the leader's decision to launch a run (`item`) is still valid in the current state."""
-        if item.pending_key and item.pending_key not in self._state.waiting:
-            return False
-        if item.next_wall_us != UNCHANGED and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
-            return False
+        """Whether the leader's decision about a run (`item`) is still valid. Other entries may have come in between.
+
+        `item.targets` are the machines that get the run, and `item.down` those that were selected but are offline. A
+        decision with neither starts nothing: it skips the run, or changes the reason for which the run waits.
+        """
+        pending = None
+        if item.pending_key:
+            pending = self._state.waiting.get(item.pending_key)
+            if pending is None:
+                return False  # the waiting run is gone, for example because a user has killed it
+        if item.revision != state.revision:
+            return False  # the job was edited
+        moves_cursor = item.next_wall_us != UNCHANGED
+        if moves_cursor and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
+            return False  # the tick is already decided, or the clock was set back
         if item.targets and not any(number in self._state.members for number in item.targets):
-            return False
-        pending = self._state.waiting.get(item.pending_key)
-        starts_nothing = pending is not None and not (item.targets or item.down) and self._state.has_one_waiting_model
-        if item.revision != state.revision or (self._state.paused and item.trigger != "manual" and not starts_nothing):
-            return False
-        if item.targets and pending is not None and pending.has_machine and self._awaits_drain(state, item, pending):
+            return False  # all targets were removed from the cluster
+
+        if self._state.paused and item.trigger != "manual":
+            # Since protocol 5, a waiting run may still be skipped, or get a new reason, while the cluster is paused.
+            starts_nothing = not (item.targets or item.down)
+            if not (pending is not None and starts_nothing and self._state.has_one_waiting_model):
+                return False
+        return self._has_room(state, item, pending)
+
+    def _has_room(self, state: JobState, item: Intent, pending: WaitingRun | None) -> bool:
+        """Whether drains, the job's lock, its rollout and its `concurrency` allow a decision.
+
+        `pending` is the waiting run that the decision is about, or None for a new run.
+        """
+        # A waiting run that already has its machine is one execution, and a decision with a target orders it.
+        execution = pending if item.targets and pending is not None and pending.has_machine else None
+        if execution and self._awaits_drain(state, item, execution):
             return False
         if self._precedes_replacement(state, item, pending):
-            return True
+            return True  # the previous run may still be open and hold the lock, because no command starts yet
         if not self._state.locks.allows(state.job, item):
-            return False
-        if item.targets and pending is not None and pending.has_machine:
-            is_next = not state.job.is_rollout or self._state.free_rollout_steps(state) > 0
-            return is_next and not self._state.overlaps(state, pending)
-        if state.job.concurrency == "allow" or not (item.targets or item.down):
+            return False  # it has targets, and another run has taken the lock
+
+        if execution:
+            if state.job.is_rollout and self._state.free_rollout_steps(state) <= 0:
+                return False  # for example, `max_parallel` is 2, and two machines are already running the job
+            return not self._state.overlaps(state, execution)
+
+        starts_nothing = not (item.targets or item.down)
+        if starts_nothing or state.job.concurrency == "allow":
             return True
-        return not (self._state.blocks_retry(state, pending) if item.attempt > 1 else self._state.is_busy(state))
+        if item.attempt > 1:
+            # `is_busy` counts waiting retries, so a retry would be in its own way. Only open executions block it.
+            return not self._state.blocks_retry(state, pending)
+        # For example, two manual runs of an idle job with `forbid` were proposed together. The second finds it busy.
+        return not self._state.is_busy(state)
 
     def _awaits_drain(self, state: JobState, item: Intent, run: WaitingRun) -> bool:
         """Whether an order would start a run on a drained machine, or reboot one that is in use."""
@@ -222,31 +251,46 @@ class Ticks:
         return None
 
     def queued(self, entry: entries.Queued) -> object:
+        """Make a run wait for its job's previous run, or for its lock. Raises DecideAgain."""
+        is_backfill = entry.backfill or is_backfill_run(entry.run_id)
+        is_as_of = self._state.protocol >= Change.PAST_RUNS and bool(as_of_us(entry.env))
+        is_past = is_backfill or is_as_of
+        is_tick = entry.next_wall_us != UNCHANGED
+
         state = self._state.jobs.get(entry.uid)
-        is_past = entry.backfill or is_backfill_run(entry.run_id)
-        is_past |= self._state.protocol >= Change.PAST_RUNS and bool(as_of_us(entry.env))
         if (
             state is None
             or state.revision != entry.revision
             or not may_queue(self._state, state, entry.kind, is_past=is_past)
         ):
             raise DecideAgain("the job changed meanwhile")
-        scheduled = entry.next_wall_us != UNCHANGED
-        if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
+        if is_tick and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
             raise DecideAgain("the tick is decided")
         if entry.pending_key and entry.pending_key not in self._state.waiting:
             raise DecideAgain("the waiting run is already resolved")
+
+        if entry.run_id:  # a child run or a `@reboot` run has had its id since it was triggered
+            run_id = entry.run_id
+        elif is_tick:
+            run_id = tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
+        else:
+            run_id = manual_run_id(entry.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
+        self._enqueue(state, entry, run_id, is_past=is_past)
+        self._move(state, entry.tick_wall_us, entry.next_wall_us)
+        return JobResponse(self._state.view(state), run_id=run_id)
+
+    def _enqueue(self, state: JobState, entry: entries.Queued, run_id: str, *, is_past: bool) -> None:
+        """Store a queued run. It takes the place of the triggered run `entry.pending_key`, if there is one."""
         due_cluster_us = self._wanted_since(entry)
-        if before := self._state.waiting.get(entry.pending_key):
-            self._context.drop_pending(before)
-        run_id = entry.run_id or (
-            tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
-            if scheduled
-            else manual_run_id(entry.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
-        )
+        triggered = self._state.waiting.get(entry.pending_key)
+        if triggered:
+            self._context.drop_pending(triggered)
+
+        # Several runs of a job may wait for a lock, or be for past times. Otherwise one of each kind may wait.
+        has_own_key = entry.kind == "lock" or is_past
         reason = WAITING_FOR_LOCK + state.job.lock if entry.kind == "lock" else WAITING_FOR_PREVIOUS
         run = WaitingRun(
-            key=f"{entry.kind}|{run_id if entry.kind == 'lock' or is_past else entry.uid}",
+            key=f"{entry.kind}|{run_id if has_own_key else entry.uid}",
             kind=entry.kind,
             uid=entry.uid,
             run_id=run_id,
@@ -256,13 +300,11 @@ class Ticks:
             node_id=entry.node_id,
             env=entry.env or None,
             reason=reason if self._state.has_one_waiting_model else "",
-            boot_waits_us=before.boot_waits_us if before else None,
+            boot_waits_us=triggered.boot_waits_us if triggered else None,
         )
         self._away.store(run)
         if not is_past and is_busy_with_past(self._state, state):
             self._context.add_pending(replace(self._context.progress_of(run), is_delayed=True))
-        self._move(state, entry.tick_wall_us, entry.next_wall_us)
-        return JobResponse(self._state.view(state), run_id=run_id)
 
     def _wanted_since(self, entry: entries.Queued) -> int:
         """Return the cluster time at which a run began to wait for its lock, or 0 if it is queued for another reason.
