@@ -135,43 +135,69 @@ class IntentBuilder:
 
         `node_id` is the agent of the previous attempt, or the agent that booted. If `named` is true, `node_id` is
         instead a space-separated list of the targets, and the job's tags are ignored. Pass `selected` if the targets
-        are already chosen.
+        are already chosen. `pending_key` is the key of the waiting run that the decision is about, if any.
         """
-        scheduled = trigger in ("schedule", "catch_up")
-        if attempt == 1 and selected is None:
-            env = with_logical_time(self._state, state, tick_wall_us, env)
-        paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
+        is_tick = trigger in ("schedule", "catch_up")
+
+        # Find the paused members. A tick counts the pauses at its scheduled time, and a manual run ignores all.
+        paused: dict[int, Quiet] = {}
+        if trigger != "manual":
+            paused = self._paused(tick_wall_us if is_tick else self._clock.wall_us(now))
         if pending_key and starts_from_queue(state.job, trigger):
+            # For example, the tick of 02:00 leaves the queue at 02:30. It also omits a machine paused since 02:15.
             paused |= self._paused(self._clock.wall_us(now))
-        if selected is None and attempt > 1 and not named and not state.job.container:
-            selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)
-        elif selected is None:
-            selected = self._named(node_id) if named else self._selected(state, trigger, node_id, paused)
-        targets, down = selected
-        held = tuple(number for number in down if number in paused) if paused else ()
+
+        # Select the machines.
+        if selected is None:
+            if attempt == 1:  # later attempts inherit the logical time in `env`
+                env = with_logical_time(self._state, state, tick_wall_us, env)
+            if named:
+                selected = self._named(node_id)
+            elif attempt > 1 and not state.job.container:
+                selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)
+            else:
+                selected = self._selected(state, trigger, node_id, paused)
+
+        # `selected.down` has the machines that cannot start now. Tell the paused ones (`held`) from the offline ones.
+        targets, offline = selected
+        held: tuple[int, ...] = ()
+        if paused:
+            held = tuple(number for number in selected.down if number in paused)
+            offline = tuple(number for number in selected.down if number not in paused)
         if state.job.wake:  # an offline machine gets an execution that waits, whatever triggered the run
-            targets, down = tuple(sorted({*targets, *down} - {*held})), held
-        window_us = self.window_us(due_cluster_us, now)
-        deadline_us = tick_wall_us - self._clock.offset_us + state.job.start_deadline_us
-        start_by = min(deadline_us, window_us) if scheduled else window_us
-        nobody = NO_MEMBER if trigger == "reboot" or named else NO_MATCH
+            targets = tuple(sorted({*targets, *offline}))
+            offline = ()
+
+        # The reason is for the `skipped` records: those of the paused machines, or that of a run without machines.
+        reason = ""
+        if held:
+            reason = paused[held[0]].reason
+        elif not targets and not offline:
+            reason = NO_MEMBER if trigger == "reboot" or named else NO_MATCH
+
+        # A tick must also start within its `start_deadline`: with 30 s, that of 02:00 by 02:00:30 instead of 02:02.
+        start_by_us = self.window_us(due_cluster_us, now)
+        if is_tick:
+            tick_cluster_us = tick_wall_us - self._clock.offset_us
+            start_by_us = min(start_by_us, tick_cluster_us + state.job.start_deadline_us)
+
         return Intent(
-            state.uid,
-            state.revision,
-            state.epoch,
-            tick_wall_us,
-            attempt,
-            trigger,
-            due_cluster_us,
-            start_by,
-            targets,
-            next_wall_us,
-            run_id,
-            pending_key,
-            paused[held[0]].reason if held else "" if targets or down else nobody,
-            env,
-            tuple(number for number in down if number not in paused) if held else down,
-            held,
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            tick_wall_us=tick_wall_us,
+            attempt=attempt,
+            trigger=trigger,
+            due_cluster_us=due_cluster_us,
+            start_by_cluster_us=start_by_us,
+            targets=targets,
+            next_wall_us=next_wall_us,
+            run_id=run_id,
+            pending_key=pending_key,
+            reason=reason,
+            env=env,
+            down=offline,
+            held=held,
         )
 
     def only_catches_up(self, state: JobState, now: Instant, trigger: Trigger, named: str = "") -> bool:
