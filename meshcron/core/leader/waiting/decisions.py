@@ -60,32 +60,36 @@ class Decisions:
         self._spread = spread
 
     def decide(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool = False) -> list[Decision]:
-        """Return what to propose about a run. Nothing means that it keeps waiting for the same reason."""
+        """Return what to propose about a run. Nothing means that it keeps waiting for the same reason.
+
+        `is_next` is true if the run is the next step of its rollout.
+        """
         self._obstacles.forget(run.key)
         is_parked = self._state.paused and run.trigger != "manual"
         if is_parked and not self._state.has_one_waiting_model:
-            return []
+            return []  # before protocol 5, the catalog ignores every decision about it during a pause
+
+        # `machine` is None if the run has no machines yet, or if no machine is available for its execution.
         machine = self._obstacles.machines.choose(state, run, self._clock.wall_us(now)) if run.has_machine else None
         if reason := self._unwanted(state, run, machine, now):
             return [self._skip(state, run, now, reason)]
-        if run.is_triggered and not run.reason and (queued := self._queue_or_skip(state, run, now)):
-            return queued
+        is_newly_triggered = run.is_triggered and not run.reason
+        if is_newly_triggered and (decisions := self._queue_or_skip(state, run, now)):
+            return decisions
+
         obstacle = self._obstacles.first(state, run, machine, now, is_next=is_next)
         if obstacle and obstacle.is_absence and not _may_wait(state.job, run):
             return [self._skip(state, run, now, not_caught_up(obstacle.reason))]
-        until_us, expired = (0, "") if is_parked else self._deadline(state, run, obstacle, now)
-        if 0 < until_us <= self._clock.cluster_us(now):
-            return [self._skip(state, run, now, expired)]
+        # The deadline applies even if the last obstacle has just gone, but not while the cluster is paused.
+        deadline_us, late_reason = (0, "") if is_parked else self._deadline(state, run, obstacle, now)
+        if 0 < deadline_us <= self._clock.cluster_us(now):
+            return [self._skip(state, run, now, late_reason)]
         if obstacle is None:
             return [self._start(state, run, machine, now)]
-        if next_us := min(filter(None, (until_us, obstacle.until_us)), default=0):
-            self._obstacles.reviews.add(run.key, next_us)
-        if obstacle.reason == WAITING_FOR_VOTERS and run.has_passed(run.node_id, self._clock.cluster_us(now)):
-            return []  # they may only lack the check's result. A new reason would repeat the check, again and again
-        is_replacing = machine and obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
-        if machine and is_replacing and (replacing := self._replace(state, run, machine, now)):
-            return replacing
-        return self._explain(state, run, now, obstacle)
+
+        if review_us := min(filter(None, (deadline_us, obstacle.until_us)), default=0):
+            self._obstacles.reviews.add(run.key, review_us)
+        return self._keep_waiting(state, run, machine, now, obstacle)
 
     # Skipping
 
@@ -93,22 +97,29 @@ class Decisions:
         """Return the reason for skipping a run that its job does not let wait; otherwise an empty string."""
         job = state.job
         if run.is_triggered and (quiet := self._obstacles.quiet_time(state, run, None, now)):
-            may_wait = job.catch_up != "skip" or not run.catches_up or self._state.is_for_past(run)
-            return "" if quiet.pause and may_wait else quiet.reason
+            # A parent or a boot has triggered the run at a time at which its job must not start.
+            if not quiet.pause:
+                return quiet.reason  # a blackout window or a calendar day skips it
+            if _must_not_catch_up(job, run) and not self._state.is_for_past(run):
+                return quiet.reason  # so does a pause, if it is a child run and its job has `catch_up: skip`
+            return ""  # it waits for the end of the pause
         if run.awaits_agent and not _may_wait(job, run):
+            # For example, the job got `catch_up: skip` while this run was waiting for an offline machine.
             return not_caught_up(run.reason)
-        if run.trigger == "reboot":  # the tags that the machine has booted with may not be known yet
-            has_waited = run.reason or self._clock.cluster_us(now) > run.due_cluster_us + TAGS_KNOWN_US
-            if has_waited and run.revision != state.revision and self._intents.is_unmatched(job, run.node_id):
-                return NO_MATCH
-        elif machine and not is_named_run(run.run_id) and not matches(job.tags, machine):
+        if self._has_wrong_tags(state, run, machine, now):
             return NO_MATCH
-        has_failed = run.tried and run.reason.startswith(f"{WAITING_FOR_CHECK} (") and job.only_if
-        if not has_failed or (machine and machine.node_id not in run.tried):
-            return ""
-        if job.otherwise == "skip" and run.is_unneeded:
-            return not_needed(run)
-        return not_caught_up(run.reason) if job.catch_up == "skip" and run.catches_up else ""
+        return _unwanted_after_check(job, run, machine)
+
+    def _has_wrong_tags(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> bool:
+        """Whether the machine of a run no longer matches the job's tags."""
+        if run.trigger == "reboot":
+            # Just after a boot, the leader may still have the machine's previous tags, so a new run is not compared.
+            # Neither is one whose machine was chosen for the current revision (`run.revision` is 0 before the choice).
+            has_waited = bool(run.reason) or self._clock.cluster_us(now) > run.due_cluster_us + TAGS_KNOWN_US
+            return has_waited and run.revision != state.revision and self._intents.is_unmatched(state.job, run.node_id)
+        if machine is None or is_named_run(run.run_id):  # tags do not apply to machines that a user chose by name
+            return False
+        return not matches(state.job.tags, machine)
 
     def _deadline(self, state: JobState, run: WaitingRun, obstacle: Obstacle | None, now: Instant) -> tuple[int, str]:
         """Return the cluster time at which a run stops waiting (0 = never), and the reason for skipping it then."""
@@ -136,6 +147,18 @@ class Decisions:
         return replace(self._intent(state, run, now, self._clock.cluster_us(now), Selected((), ())), reason=reason)
 
     # Waiting
+
+    def _keep_waiting(
+        self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, obstacle: Obstacle
+    ) -> list[Decision]:
+        """Return what to propose about a run that cannot start: to replace the previous run, or a new reason."""
+        if obstacle.reason == WAITING_FOR_VOTERS and run.has_passed(run.node_id, self._clock.cluster_us(now)):
+            return []  # they may only lack the check's result. A new reason would repeat the check, again and again
+        # A job with `concurrency: replace` and conditions kills its previous run only once these are met.
+        may_replace = obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
+        if machine and may_replace and (decisions := self._replace(state, run, machine, now)):
+            return decisions
+        return self._explain(state, run, now, obstacle)
 
     def _explain(self, state: JobState, run: WaitingRun, now: Instant, obstacle: Obstacle) -> list[Decision]:
         """Return the decision that updates the reason of a run, if it is outdated."""
@@ -177,22 +200,45 @@ class Decisions:
         return bool(others) and all(one.node_id == run.node_id and self._state.ends_at_shutdown(one) for one in others)
 
     def _replace(self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant) -> list[Decision]:
-        """Kill the runs that began before this one was due, if nothing else keeps it from starting."""
+        """Kill the runs that began before this one was due, if nothing else keeps it from starting.
+
+        If the job has `only_if`, the check comes first, and runs beside them.
+        """
         if self._state.is_for_past(run):
+            return []  # a run for a past time replaces nothing
+        execution_ids = self._executions_to_kill(state, run)
+        run_ids = self._runs_to_cancel(state, run)
+        if not execution_ids and not run_ids:
             return []
-        others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
-        victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
-        past = filter(self._state.is_for_past, others)  # such a run may have taken the room since
-        victims += [one for one in past if not one.is_check]
-        older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)
-        run_ids = {
-            one.run_id for one in older if one.is_retry or (one.is_rollout_step and self._state.active_us(one.run_id))
-        }
-        if not (ids := {one.id for one in victims if one.stop != "kill"}) and not run_ids:
-            return []
-        if not state.job.only_if or run.has_passed(machine.node_id, self._clock.cluster_us(now)):
-            return list(stop_entries(ids, run_ids - {run.run_id}))
-        return [self._start(state, run, machine, now)] if self._state.may_check_early(state, run.run_id) else []
+
+        needs_check = state.job.only_if and not run.has_passed(machine.node_id, self._clock.cluster_us(now))
+        if not needs_check:
+            return list(stop_entries(execution_ids, run_ids - {run.run_id}))
+        if self._state.may_check_early(state, run.run_id):
+            return [self._start(state, run, machine, now)]  # this orders the check, not the command
+        return []
+
+    def _executions_to_kill(self, state: JobState, run: WaitingRun) -> set[str]:
+        """Return the ids of the open executions that `run` replaces, and that are not being killed yet."""
+        ids = set()
+        for id_ in state.open_ids:
+            execution = self._state.open[id_]
+            if execution.run_id == run.run_id or execution.is_check or execution.stop == "kill":
+                continue
+            # A run for a past time gives way even if it began later: it may have taken the room since.
+            if execution.due_cluster_us < run.due_cluster_us or self._state.is_for_past(execution):
+                ids.add(id_)
+        return ids
+
+    def _runs_to_cancel(self, state: JobState, run: WaitingRun) -> set[str]:
+        """Return the ids of the earlier runs that have begun, and now wait for a retry or for a rollout step."""
+        run_ids = set()
+        for other in self._state.waiting_for(state.uid):
+            if other.scheduled_wall_us >= run.scheduled_wall_us:
+                continue
+            if other.is_retry or (other.is_rollout_step and self._state.active_us(other.run_id)):
+                run_ids.add(other.run_id)
+        return run_ids
 
     # Starting
 
@@ -236,6 +282,30 @@ class Decisions:
         )
 
 
+def _must_not_catch_up(job: Job, run: WaitingRun) -> bool:
+    """Whether `catch_up: skip` applies. It does to scheduled and child runs, but not to manual ones, retries and
+    `@reboot` runs."""
+    return job.catch_up == "skip" and run.catches_up
+
+
 def _may_wait(job: Job, run: WaitingRun) -> bool:
     """Whether a run may wait for an offline machine."""
-    return job.wake or job.catch_up != "skip" or not run.catches_up
+    return job.wake or not _must_not_catch_up(job, run)
+
+
+def _unwanted_after_check(job: Job, run: WaitingRun, machine: Candidate | None) -> str:
+    """Return the reason for skipping a run whose `only_if` check has failed; otherwise an empty string.
+
+    `run.tried` has the machines on which the check has failed, and `machine` is where it would run next.
+    """
+    # Only after a failure does the reason have a detail in parentheses.
+    has_failed = job.only_if and run.tried and run.reason.startswith(f"{WAITING_FOR_CHECK} (")
+    if not has_failed:
+        return ""
+    if machine and machine.node_id not in run.tried:
+        return ""  # for example, the check has failed on web1, but the job may also run on web2
+    if job.otherwise == "skip" and run.is_unneeded:  # all checks have answered no, and none had an error
+        return not_needed(run)
+    if _must_not_catch_up(job, run):
+        return not_caught_up(run.reason)
+    return ""  # the check is repeated later

@@ -127,7 +127,10 @@ class Obstacles:
     def first(
         self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, is_next: bool
     ) -> Obstacle | None:
-        """Return the first thing that keeps a run from starting. If there is none, its lock is reserved."""
+        """Return the first thing that keeps a run from starting. If there is none, its lock is reserved.
+
+        `machine` is the online machine on which a waiting execution would start, or None if there is none.
+        """
         if self._state.paused and run.trigger != "manual":
             self._locked_out_us.pop(run.key, None)
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
@@ -135,19 +138,44 @@ class Obstacles:
             is_awaited = run.trigger == "catch_up" and not self.quiet_time(state, run, machine, now)
             self.order.hold(run, self._now_us, is_awaited=is_awaited)
             return missing
-        if machine is None and run.has_machine:
-            self.order.away(run)
-            return (None if run.awaits_agent else self._drain(state, run, run.node_id)) or self._absence(state.job, run)
-        if machine is None:
-            found = self._quiet(state, run, None, now) or self._overlap(state, run)
-            return found or (None if self.only_catches_up(state, run, now) else self._lock(state, run))
-        quiet = self._quiet(state, run, machine, now) or self._drain(state, run, machine.node_id)
-        held = quiet or self._needed_machines(state.job, run, now) or self._delay(state.job, run, machine)
-        if held := held or self._startup(state.job, run, machine):
-            self.order.hold(run, self._now_us, is_awaited=run.trigger == "catch_up" and not quiet)
-            return held
+        if machine is not None:
+            return self._first_on_machine(state, run, machine, now, is_next=is_next)
+        if run.has_machine:
+            return self._first_while_offline(state, run)
+        return self._first_before_placement(state, run, now)
+
+    def _first_before_placement(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
+        """Return the first obstacle of a run that has no machines yet, such as a queued tick or a retry."""
+        if obstacle := self._quiet(state, run, None, now) or self._overlap(state, run):
+            return obstacle
+        if self.only_catches_up(state, run, now):
+            return None
+        return self._lock(state, run)
+
+    def _first_while_offline(self, state: JobState, run: WaitingRun) -> Obstacle:
+        """Return the obstacle of an execution whose machine is offline: a drain, or else the absence itself."""
+        self.order.away(run)
+        if not run.awaits_agent and (drain := self._drain(state, run, run.node_id)):
+            return drain
+        return self._absence(state.job, run)
+
+    def _first_on_machine(
+        self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant, *, is_next: bool
+    ) -> Obstacle | None:
+        """Return the first obstacle of an execution whose machine is online."""
+        job = state.job
+        if pause := self._quiet(state, run, machine, now) or self._drain(state, run, machine.node_id):
+            self.order.hold(run, self._now_us, is_awaited=False)
+            return pause
+        if condition := (
+            self._needed_machines(job, run, now) or self._delay(job, run, machine) or self._startup(job, run, machine)
+        ):
+            # The later runs of this machine wait for a catch-up that lacks a condition, but for no other run.
+            self.order.hold(run, self._now_us, is_awaited=run.trigger == "catch_up")
+            return condition
+        # The run is ready, and now competes with other runs.
         return (
-            self._earlier_runs(state.job, run, machine, now)
+            self._earlier_runs(job, run, machine, now)
             or self._overlap(state, run)
             or (None if self._leaves_lock(state, run, now) else self._lock(state, run))
             or self._rollout_step(state, run, now, is_next=is_next)
