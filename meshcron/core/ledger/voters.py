@@ -84,29 +84,36 @@ def next_voters(
 
     A member becomes a voter only after it has been continuously online for `timing.stable_us`.
     """
-    can_vote = {one.node_id: one for one in members.values() if one.can_vote and not one.leaving}
-    away = sorted(voters - can_vote.keys() - {leader})
-    smaller = [voters - {one} for one in away if len(voters) > 2]
-    dead = sorted(one for one in voters - {leader} if one in health and health[one].silent_us >= DEAD_US)
-    ready = sorted(
-        (one for id_, one in can_vote.items() if id_ not in voters and is_ready(health.get(id_), timing)),
-        key=lambda one: (-one.priority, one.number),
-    )
-    if ready and voters.isdisjoint(can_vote):  # the leader needs a successor among the voters
-        return voters | {ready[0].node_id}
-    if smaller:
-        carried = (some for some in smaller if _has_live_majority(leader, some, health, timing))
-        return next(carried, voters | {ready[0].node_id} if ready else None)
-    if leader not in can_vote:
-        return None
+    eligible = {member.node_id: member for member in members.values() if member.can_vote and not member.leaving}
+    followers = voters - {leader}
+    retiring = sorted(followers - eligible.keys())  # they are leaving the cluster, or may no longer vote
+    dead = sorted(voter for voter in followers if voter in health and health[voter].silent_us >= DEAD_US)
+
+    learners = (member for member in eligible.values() if member.node_id not in voters)
+    ready = [learner for learner in learners if is_ready(health.get(learner.node_id), timing)]
+    ready.sort(key=lambda learner: (-learner.priority, learner.number))
+    with_best_learner = voters | {ready[0].node_id} if ready else None
+
+    if ready and voters.isdisjoint(eligible):  # no voter may stay, so the leader needs a successor among the voters
+        return with_best_learner
+    if retiring and len(voters) > 2:
+        for voter in retiring:
+            if _has_live_majority(leader, voters - {voter}, health, timing):
+                return voters - {voter}
+        # For example, A leads, B is retiring and C is offline. A and C would have no majority, so add a voter first.
+        return with_best_learner
+    if leader not in eligible:
+        return None  # the leader never removes itself; its successor does
     if len(voters) % 2 == 0:
-        return _make_odd(leader, voters, [*away, *dead], ready)
+        return _make_odd(leader, voters, [*retiring, *dead], ready)
     if dead and ready:
-        return voters | {ready[0].node_id}
-    alive = len(voters) - len(dead)
-    target = next(size for size in SIZES if size <= max(1, alive + len(ready)))
+        return with_best_learner  # the number is then even, so the next change removes a dead voter
+
+    # Grow from 1 to 3 voters, or from 3 to 5. That takes two learners, and the next change adds the second.
+    available = max(1, len(voters) - len(dead) + len(ready))
+    target = next(size for size in SIZES if size <= available)
     if len(voters) < target and len(ready) >= 2:
-        return voters | {ready[0].node_id}
+        return with_best_learner
     return None
 
 

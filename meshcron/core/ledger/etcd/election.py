@@ -330,23 +330,34 @@ class EtcdElection:
     # Taking the key
 
     def _compete(self, read: EtcdRead, turn: Turn, *, is_new: bool, replaces: bool) -> None:
-        """Take the key if it is free and this agent's turn has come, or remove it from an owner that cannot lead."""
+        """Take the key if it is free and this agent's turn has come, or remove it from an owner that cannot lead.
+
+        With `is_new`, no cluster exists yet. With `replaces`, this agent recovers the cluster from its own data.
+        """
         now, head, owner = turn.now, read.head, read.leader
         if not replaces:
             cluster = head.cluster if head is not None and not is_new else ""
             self._host.leader_seen(cluster, owner.node_id if owner else "", owner.gates if owner else (), turn)
         if now.boot_us < self._timeout_boot_us or self._owner_boot_us is None:
             return
-        waited_us = now.boot_us - self._owner_boot_us - (0 if is_new or replaces else self._wait_us(head, now))
+
+        # This agent's turn comes a delay after the last change of the owner. `waited_us` is negative until then.
+        delay_us = 0 if is_new or replaces else self._wait_us(head, now)
+        waited_us = now.boot_us - self._owner_boot_us - delay_us
         may_lead = (replaces or self._host.may_lead(now, is_current=False)) and not self._is_disk_stalled(now.boot_us)
         if not may_lead or not self._has_right_clock(turn):
             self._poll_boot_us = now.boot_us + SLOW_POLL_US
-        elif owner is None:
+            return
+        if owner is None:
             if waited_us >= 0:
                 self._acquire(read, turn, is_new=is_new, replaces=replaces)
-        elif replaces or self._is_abandoned(owner) or (waited_us >= UNREACHABLE_US and self._reaches_more(owner, now)):
+            return
+
+        # An owner may reach etcd, and so keep the key, although it is cut off from most members.
+        has_waited_long = waited_us >= UNREACHABLE_US
+        if replaces or self._is_abandoned(owner) or (has_waited_long and self._reaches_more(owner, now)):
             self._evict_after((owner.node_id, owner.term), 0, turn)
-        elif waited_us >= UNREACHABLE_US:
+        elif has_waited_long:
             self._poll_boot_us = now.boot_us + SLOW_POLL_US
 
     def _wait_us(self, head: Head | None, now: Instant) -> int:
