@@ -137,51 +137,80 @@ class Admission:
         `first_hosts` first. `members` is the size of the cluster. If agents are `sought`, their new addresses and those
         on `first_hosts` come before all others.
         """
-
-        def can_wait(item: _Placed) -> bool:
-            (host, _), one = item
-            return not (sought and one.is_unconfirmed and (one.node_id in sought or host in first_hosts))
-
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
             return
-        for place in [place for place, one in self._addresses.items() if one.is_expired(now_us)]:
-            del self._addresses[place]
-        self.formation.agents = {one.node_id for one in self._addresses.values() if one.node_id}
-        in_rounds = self.formation.is_crowd() and not hello.cluster
+        self._forget_expired(now_us)
+        is_member = bool(hello.cluster)
+        in_rounds = self.formation.is_crowd() and not is_member
         if in_rounds and now_us < self._next_round_boot_us(now_us):
             self._probe_boot_us = self._next_round_boot_us(now_us)
             return
+
+        def is_preferred_outsider(item: _Placed) -> bool:
+            (host, _), address = item
+            return host in first_hosts and is_outsider(address.node_id)
+
+        def is_urgent(item: _Placed) -> bool:
+            (host, _), address = item
+            return bool(sought) and address.is_unconfirmed and (address.node_id in sought or host in first_hosts)
+
+        # Each limit keeps the first addresses of the list, so sort before it. The sorts are stable.
+        due = self._due_addresses(is_in_touch, now_us)
+        if is_member:
+            due.sort(key=is_preferred_outsider, reverse=True)
+            due = self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us)
+            due.sort(key=is_urgent, reverse=True)
+            due = self._limit_unconfirmed(due, now_us)
+            if members > SMALL:
+                due.sort(key=is_urgent, reverse=True)  # the previous limit has moved unconfirmed addresses to the end
+                due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
+        elif in_rounds:
+            due = self._search_round(due, now_us)
+        else:
+            due = due[:SEARCH_PROBES_MAX]
+
+        for (host, port), address in due:
+            turn.at_once(SendJoinRequest(host, port, hello))
+            address.probed_boot_us, address.is_silent = now_us, True
+            address.next_boot_us = now_us + address.delay_us
+            delay_max_us = address.pause_max_us(now_us) if is_member else SECOND_US
+            address.delay_us = min(delay_max_us, address.delay_us * 2)
+        self._plan_next_probe(now_us, is_at_limit=not is_member and len(due) >= SEARCH_PROBES_MAX)
+
+    def _forget_expired(self, now_us: int) -> None:
+        expired = [place for place, address in self._addresses.items() if address.is_expired(now_us)]
+        for place in expired:
+            del self._addresses[place]
+        self.formation.agents = {address.node_id for address in self._addresses.values() if address.node_id}
+
+    def _due_addresses(self, is_in_touch: Callable[[str, int], bool], now_us: int) -> list[_Placed]:
+        """Return the addresses that are due for a join request: untried ones first, then the least recently tried.
+
+        The address of a reachable agent needs none, and is postponed to the next check.
+        """
         # Align the checks of all reachable agents, or each of them would cause its own wake-up every second.
         look_boot_us = now_us + LOOK_US - (now_us - self.formation.looking_boot_us) % LOOK_US
         due = []
-        for place, one in self._addresses.items():
-            if one.next_boot_us > now_us:
+        for place, address in self._addresses.items():
+            if address.next_boot_us > now_us:
                 continue
-            if one.node_id and is_in_touch(one.node_id, one.untried_since_boot_us):
-                one.next_boot_us, one.delay_us, one.heard_boot_us = look_boot_us, PROBE_MIN_US, now_us
+            if address.node_id and is_in_touch(address.node_id, address.untried_since_boot_us):
+                address.next_boot_us = look_boot_us
+                address.delay_us = PROBE_MIN_US
+                address.heard_boot_us = now_us
             else:
-                due.append((place, one))
-        # Untried addresses come first.
+                due.append((place, address))
         due.sort(key=lambda item: item[1].probed_boot_us)
-        if hello.cluster:
-            due.sort(key=lambda item: not (item[0][0] in first_hosts and is_outsider(item[1].node_id)))
-            due = self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us)
-            due = self._limit_unconfirmed(sorted(due, key=can_wait), now_us)
-            if members > SMALL:
-                due.sort(key=can_wait)
-                due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
-        else:
-            due = self._search_round(due, now_us) if in_rounds else due[:SEARCH_PROBES_MAX]
-        for (host, port), one in due:
-            turn.at_once(SendJoinRequest(host, port, hello))
-            one.probed_boot_us, one.is_silent = now_us, True
-            one.next_boot_us = now_us + one.delay_us
-            one.delay_us = min(one.pause_max_us(now_us) if hello.cluster else SECOND_US, one.delay_us * 2)
+        return due
+
+    def _plan_next_probe(self, now_us: int, *, is_at_limit: bool) -> None:
+        """Set when `probe` acts next. A new agent that has used up SEARCH_PROBES_MAX waits for a whole second."""
         # Reachable agents are checked periodically. One that goes silent gets join requests from then on.
-        soon = now_us + LOOK_US
-        coming = (one.next_boot_us for one in self._addresses.values() if one.next_boot_us > now_us)
-        self._probe_boot_us = min([soon, *coming]) if len(due) < SEARCH_PROBES_MAX or hello.cluster else soon
+        self._probe_boot_us = now_us + LOOK_US
+        if not is_at_limit:
+            upcoming = (address.next_boot_us for address in self._addresses.values() if address.next_boot_us > now_us)
+            self._probe_boot_us = min([self._probe_boot_us, *upcoming])
 
     def _waiting_round_us(self) -> int:
         """Return the time between two rounds of a new agent that waits for admission."""

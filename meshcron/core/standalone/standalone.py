@@ -133,19 +133,28 @@ class Standalone:
             fencing.obey(message.fence, turn)
         self._heard = message.fence, message.serial
         self._note_time(turn.now)
-        grants = {(one.uid, fencing.cluster, one.grant) for one in message.listed}
-        self._note_leaving({one.uid for one in message.listed if not one.is_leaving})
-        marks = (one.mark for one in self.holds.values())
-        self._drop([self.holds[one.uid] for one in marks if (one.uid, one.cluster, one.grant) not in grants], turn)
-        given = {one.uid: one for one in message.definitions if self._is_readable(one, turn)}
-        wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
-        if not wanted:
+
+        # Drop the jobs that the list lacks, or has under another grant.
+        self._note_leaving({listed.uid for listed in message.listed if not listed.is_leaving})
+        grants = {(listed.uid, fencing.cluster, listed.grant) for listed in message.listed}
+        marks = (hold.mark for hold in self.holds.values())
+        self._drop([self.holds[mark.uid] for mark in marks if (mark.uid, mark.cluster, mark.grant) not in grants], turn)
+
+        # Update the listed jobs.
+        readable = {given.uid: given for given in message.definitions if self._is_readable(given, turn)}
+        missing = []
+        for listed in message.listed:
+            is_up_to_date = self._take(listed, readable.get(listed.uid), message.wall_us, turn)
+            if not is_up_to_date:
+                missing.append(listed.uid)
+
+        if not missing:
             self._ran = {}
-        if wanted and (given or not message.definitions):
-            turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
-        elif not wanted and self._wait_until_boot_us:
-            self._wait_until_boot_us = self._send_boot_us = 0
-            self._scheduler.order.returned(turn.now.wall_us)
+            if self._wait_until_boot_us:  # ticks and reports have waited for this list
+                self._wait_until_boot_us = self._send_boot_us = 0
+                self._scheduler.order.returned(turn.now.wall_us)
+        elif readable or not message.definitions:  # after only unreadable ones, asking again would bring the same
+            turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(missing))))
         self._erase_specs(turn)
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
