@@ -76,12 +76,7 @@ class HealthEntries:
             members = (state.members.get(one.number) for one in entry.items)
             self._records.members_changed(one.node_id for one in members if one)
         elif state.roster_index == context.index:
-            changed = state.health.by_node.keys() - {one.node_id for one in state.members.values()}
-            is_successor = isinstance(entry, entries.MemberPut) and entry.replaces >= 0  # its tags are not known yet
-            is_successor &= state.protocol >= Change.TAKEN_NAMES
-            if isinstance(entry, entries.MemberPut | entries.Recovered | entries.TagsAssigned) and not is_successor:
-                changed.add(entry.node_id if isinstance(entry, entries.TagsAssigned) else entry.member.node_id)
-            self._records.members_changed(changed)
+            self._records.members_changed(self._changed_machines(entry))
         for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():
             self._follow_holders(state.jobs[uid])
         for closed in context.applied.closed:
@@ -91,6 +86,21 @@ class HealthEntries:
             context.rows += forget_ended(state)
         if state.health.attempts:
             self._records.forget_attempts(context.given_up.union(one.run_id for one in context.applied.closed))
+
+    def _changed_machines(self, entry: entries.Entry) -> set[str]:
+        """Return the node ids of the machines whose records need a review after an entry has changed the members."""
+        state = self._state
+        changed = state.health.by_node.keys() - {member.node_id for member in state.members.values()}  # removed ones
+        if isinstance(entry, entries.TagsAssigned):
+            changed.add(entry.node_id)
+        elif isinstance(entry, entries.Recovered):
+            changed.add(entry.member.node_id)
+        elif isinstance(entry, entries.MemberPut):
+            # A machine that takes over the name of a silent member is left out, because its tags are not known yet.
+            is_successor = entry.replaces >= 0 and state.protocol >= Change.TAKEN_NAMES
+            if not is_successor:
+                changed.add(entry.member.node_id)
+        return changed
 
     def _follow_holders(self, job: JobState) -> None:
         """The leader assigns no runs of a standalone job, so its machines are judged as soon as they hold it."""

@@ -203,48 +203,66 @@ class LostExecutions:
         """Correct the record of a lost execution when its real result arrives late.
 
         A late failure starts no retry, because retrying was already decided when the execution was lost. A late success
-        cancels a pending rerun, and so does a shutdown.
+        cancels a pending rerun, and so does a shutdown. The job is added to `states` if its row must be stored.
         """
         late = self._state.late.get(item.execution_id)
         if late is None:
             return
-        lost, state = late.lost, self._state.jobs.get(late.uid)
-        lost = replace(lost, stop="") if lost.reason == SLEPT_TOO_LONG else lost  # if it never started, it still may
-        if (reported := finished(lost, _as_shutdown(self._state, lost, item))) is None:
+        lost = late.lost
+        has_slept = lost.reason == SLEPT_TOO_LONG
+        if has_slept:
+            lost = replace(lost, stop="")  # if it never started, it still may
+        reported = finished(lost, _as_shutdown(self._state, lost, item))
+        if reported is None:  # for example, the machine too reports it as lost
             self._explain(late, item)
             return
         self._context.drop_pending(late)
+        state = self._state.jobs.get(late.uid)
         if state is None:
             return
-        is_stopped = reported.status is Status.KILLED and not is_shutdown(reported)
-        if is_stopped and lost.reason == SLEPT_TOO_LONG:  # no user has decided that
+
+        if has_slept and reported.status is Status.KILLED and not is_shutdown(reported):
+            # The cluster has killed it when its machine woke up. No user has decided that, so it stays lost.
             final = replace(reported, status=Status.LOST, reason=f"{lost.reason}; {ENDED_ON_RETURN}")
             self._context.rows.append(ExecutionRow(final))
             self._context.applied.touched.add(state.uid)
             return
+
         final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
-        ended = None
+        waits_again = False
         if late.is_counted:
-            ended = self._away.record(state, final, item, cluster_us)
-            is_stored = ended and (self._state.has_health or (ended.is_gap and self._state.has_one_waiting_model))
-            final = ended if ended and is_stored else final
-            self._children.corrected(state.job, final, cluster_us, waits=ended is None)
+            stored = self._away.record(state, final, item, cluster_us)
+            waits_again = stored is None  # it never started, and gets another attempt that waits for its machine
+            # The stored record may have another reason. Protocol 5 continues with it only for a gap, older ones never.
+            if stored and (self._state.has_health or (stored.is_gap and self._state.has_one_waiting_model)):
+                final = stored
+            self._children.corrected(state.job, final, cluster_us, waits=waits_again)
         else:  # another attempt has already followed
             self._context.rows.append(ExecutionRow(final))
-        rerun = self._state.waiting.get(retry_key(lost.id))
+        self._correct_job(state, late, final, cluster_us, waits_again=waits_again)
+        states[state.uid] = state
+
+    def _correct_job(
+        self, state: JobState, late: LateResult, final: Execution, cluster_us: int, *, waits_again: bool
+    ) -> None:
+        """Apply the real result of a lost execution (`final`) to its job's counters and health, and to its rerun."""
+        rerun = self._state.waiting.get(retry_key(late.lost.id))
         if rerun is not None and (final.status is Status.SUCCESS or is_shutdown(final)):
+            # The rerun has not started and is no longer needed, so the run ends with this result.
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
             self._context.finish(state, final, Origin.LATE_RESULT)
             self._children.run_ended(state, final, cluster_us)
-        elif late.is_counted and not self._context.describes_job(final):
+            return
+        if not late.is_counted:
+            return  # the next attempt determines the outcome
+        if not self._context.describes_job(final):  # a backfill, for example, does not change the job's counters
             self._context.finish(state, final, Origin.LATE_RESULT)
-        elif late.is_counted:
-            state.error_count = max(0, state.error_count - 1)
-            self._context.finish(state, final, Origin.LATE_RESULT)
-            if ended is None and self._state.has_health:
-                self._context.health.repeated(state, final)
-        states[state.uid] = state
+            return
+        state.error_count = max(0, state.error_count - 1)  # the real result is counted instead of the loss
+        self._context.finish(state, final, Origin.LATE_RESULT)
+        if waits_again and self._state.has_health:
+            self._context.health.repeated(state, final)
 
     def _explain(self, late: LateResult, item: ResultItem) -> None:
         """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays

@@ -52,30 +52,34 @@ class HealthRecords:
     # Outcomes
 
     def ended(self, job: JobState, final: Execution, *, is_late: bool) -> bool:
-        """Record a final outcome. Returns True if it ran where the job had a problem or was overdue."""
+        """Record a final outcome. Returns True if it ran where the job had a problem or was overdue.
+
+        `is_late` is true for the real result of an execution that was recorded as lost.
+        """
         if not job.job.listed:
             return False
         before = self._record_for(job, final.node_id, final.scheduled_wall_us)
-        health, problem = self._without(job, before, final, is_late=is_late), outcomes.problem_from(final, self._now)
+        health = self._without(job, before, final, is_late=is_late)
+        problem = outcomes.problem_from(final, self._now)
         if problem is None and final.status is Status.SKIPPED:
             self._put(outcomes.after_skip(job.job, health, final, self._now))
             return False
         if self._state.protocol >= Change.RERUNS:
             health = outcomes.with_latest(health, final, self._now)
+
+        # If `health` is the record of one machine, the job may also have a record as a whole.
         whole = self._health.get(job.uid) if health.node_id else None
-        had_problem = any(one.problems or one.overdue for one in (before, whole) if one)
-        is_outdated = is_late and (final.finished_wall_us or final.scheduled_wall_us) < health.success_wall_us
-        has_run = problem is None or problem.kind == "failure"
-        if has_run and not is_outdated:
-            health = replace(self._without_replaced(health, final, is_late=is_late), result=final.status.value)
-            if whole:
-                whole = replace(self._without_replaced(whole, final, is_late=is_late), result="")
-        if problem and not is_outdated:
-            health = outcomes.explained(outcomes.with_problem(health, problem, self._state.protocol), final)
-        if final.status is Status.SUCCESS and not is_outdated:
-            health = outcomes.with_warning(health, final)
-            if whole:
-                whole = replace(whole, warning=None)
+        had_problem = bool(before.problems or before.overdue)
+        if whole and (whole.problems or whole.overdue):
+            had_problem = True
+
+        # For example, Monday's failure is reported after Tuesday's success. It is no longer a problem.
+        ended_us = final.finished_wall_us or final.scheduled_wall_us
+        is_outdated = is_late and ended_us < health.success_wall_us
+        if not is_outdated:
+            health, whole = self._with_outcome(health, whole, final, problem, is_late=is_late)
+
+        # Once a job has records for its machines, these are judged instead of the record of the whole job.
         is_judged = bool(health.node_id) or not self._health.has_machines(job.uid)
         if final.status is Status.SUCCESS and is_judged:
             health = self._after_success(health, final)
@@ -85,6 +89,27 @@ class HealthRecords:
         if whole:
             self._put(whole)
         return had_problem
+
+    def _with_outcome(
+        self, health: Health, whole: Health | None, final: Execution, problem: Problem | None, *, is_late: bool
+    ) -> tuple[Health, Health | None]:
+        """Return both records with the result, the problem and the warning of an outcome.
+
+        Only `health` gets them. `whole` just loses what the outcome has replaced.
+        """
+        has_run = problem is None or problem.kind == "failure"  # unlike a missed run
+        if has_run:
+            health = replace(self._without_replaced(health, final, is_late=is_late), result=final.status.value)
+            if whole:
+                whole = replace(self._without_replaced(whole, final, is_late=is_late), result="")
+        if problem:
+            health = outcomes.with_problem(health, problem, self._state.protocol)
+            health = outcomes.explained(health, final)
+        if final.status is Status.SUCCESS:
+            health = outcomes.with_warning(health, final)
+            if whole:
+                whole = replace(whole, warning=None)
+        return health, whole
 
     def _without_replaced(self, health: Health, final: Execution, *, is_late: bool) -> Health:
         """Return the record without the problems that an execution has replaced. One that was killed did no work."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.notify.rules import problem_of
+from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.subscriptions import subscriptions_of
@@ -101,24 +102,50 @@ class RunTracker:
         return {one.run_id for one in waiting} | {one.run_id for one in values if isinstance(one, LateResult)}
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
-        """Add finished executions to their run's record. Returns the run's result if it is new or has changed."""
+        """Add finished executions to their run's record. Returns the run's result if it is new or has changed.
+
+        `can_change` is true if an open execution, an offline machine or a lost execution can still change the result.
+        """
         state, records = self._state, self._state.run_results
         run = records.runs.get(run.run_id, run)  # another run in this entry may have superseded the record
         has_gaps = state.has_one_waiting_model
-        for one in ended:
-            run = run.add(one.final, is_missed=problem_of(one.final, state.protocol) == "missed", has_gaps=has_gaps)
+        finals = [execution.final for execution in ended]
+        for final in finals:
+            run = run.add(final, is_missed=problem_of(final, state.protocol) == "missed", has_gaps=has_gaps)
+
         job = ended[0].job if ended else state.jobs.get(run.uid)
         is_open = state.is_open(run.run_id)
-        final = None if is_open else run.decisive((one.final for one in ended), has_gaps=has_gaps)
+        decisive = None if is_open else run.decisive(finals, has_gaps=has_gaps)
         result = None
-        if job and final and (kind := kind_of(final)) != run.reported and not (can_change and kind == Status.SKIPPED):
-            if not run.reported and kind != Status.SKIPPED:
-                self._context.rows += records.supersede(run.uid)
-            if not (kind == Status.SUCCESS and (run.is_stale or state.holders.failure(run.uid))):
-                about = next((one for one in ended if one.final is final), None)
-                failure = next((one.failure for one in ended if one.final.id == final.id), None)
-                earlier = Ended(job, final, job.last_success_wall_us, failure=failure)
-                result = Result(about or earlier, bool(about), run.reported)
-            run = replace(run, reported=kind)
-        self._context.rows += records.put(run) if is_open or can_change else records.drop(run.run_id)
+        if job and decisive:
+            kind = kind_of(decisive)
+            # For example, one machine has skipped the run, but another is offline and may still catch up.
+            is_premature = kind == Status.SKIPPED and can_change
+            if kind != run.reported and not is_premature:
+                result = self._report(job, run, decisive, ended)
+                run = replace(run, reported=kind)
+
+        if is_open or can_change:
+            self._context.rows += records.put(run)
+        else:
+            self._context.rows += records.drop(run.run_id)
         return result
+
+    def _report(self, job: JobState, run: RunResult, decisive: Execution, ended: Sequence[Ended]) -> Result | None:
+        """Return a run's new result, or None for a success that must not be reported.
+
+        The first result of a run supersedes those of the job's other runs, unless it is a skip.
+        """
+        kind = kind_of(decisive)
+        if not run.reported and kind != Status.SKIPPED:
+            self._context.rows += self._state.run_results.supersede(run.uid)
+        if kind == Status.SUCCESS and (run.is_stale or self._state.holders.failure(run.uid)):
+            return None  # for example, a later run has a result, or a standalone job still fails on another machine
+
+        for execution in ended:
+            if execution.final is decisive:
+                return Result(execution, has_just_ended=True, previous=run.reported)
+        # It comes from the record: for example, it failed on one machine before the last machine succeeded.
+        failure = next((execution.failure for execution in ended if execution.final.id == decisive.id), None)
+        earlier = Ended(job, decisive, job.last_success_wall_us, failure=failure)
+        return Result(earlier, has_just_ended=False, previous=run.reported)

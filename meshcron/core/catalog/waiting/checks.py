@@ -62,29 +62,40 @@ class Checks:
         return None
 
     def _checked(self, check: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
-        run, state = self._state.waiting.get(check_key(check.id)), self._state.jobs.get(check.uid)
+        """Apply the result of a check. Returns the result with which its execution ends, or None if it continues."""
+        run = self._state.waiting.get(check_key(check.id))
+        state = self._state.jobs.get(check.uid)
         if run is not None:
             self._context.drop_pending(run)
         if run is None or state is None or check.stop or self._state.member_of(check.node_id) is None:
+            # No command can follow, whatever the check has found.
             if item.kind == "lost" and not check.stop:  # the cluster was recovered, or the machine was removed
                 return replace(item, started_wall_us=0)
             return ResultItem(execution_id=check.id, kind="skipped", reason=STOPPED)
-        has_passed, is_unknown = item.kind == "ended" and item.success, item.kind in ("skipped", "lost")
-        if not self._state.has_one_waiting_model:  # the result itself starts the command, or skips the execution
+
+        has_passed = item.kind == "ended" and item.success
+        is_unknown = item.kind in ("skipped", "lost")
+        has_failed = not has_passed and not is_unknown
+        if not self._state.has_one_waiting_model:
+            # Before protocol 5, the result itself starts the command, or skips the execution.
             if has_passed and cluster_us <= check.start_by_cluster_us:
                 self._start_at_once(state, check, cluster_us)
                 return None
-            if not (has_passed or is_unknown) and state.job.catch_up == "skip" and run.catches_up:
+            if has_failed and state.job.catch_up == "skip" and run.catches_up:
                 return ResultItem(execution_id=check.id, kind="skipped", reason=not_caught_up(_failure(item)))
-        run = replace(run, key=execution_key(self._retire(check)), kind="turn" if state.job.is_rollout else "away")
-        if has_passed and self._state.has_one_waiting_model and check.revision == state.revision:
+
+        # The execution waits again, under a new id. The leader decides what follows.
+        new_id = self._retire(check)
+        run = replace(run, key=execution_key(new_id), kind="turn" if state.job.is_rollout else "away")
+        if has_failed:
+            self._waiting.put(state, self._after_failure(run, item, cluster_us))
+        elif has_passed and self._state.has_one_waiting_model and check.revision == state.revision:
             took_us = max(0, item.ending.finished_wall_us - item.started_wall_us) if item.ending else 0
             passed_us = min(cluster_us, check.due_cluster_us + took_us)  # this needs no agreement of the clocks
             self._waiting.store(replace(run, reason=ready_reason(state.job), passed_us=passed_us, tried=()))
-        elif has_passed or is_unknown:  # what the check found is unknown or outdated
-            self._waiting.put(state, replace(run, reason=check.reason, not_before_us=cluster_us + AGAIN_US))
         else:
-            self._waiting.put(state, self._after_failure(run, item, cluster_us))
+            # Repeat the check soon. Its result is unknown, or outdated: for example, the job was edited while it ran.
+            self._waiting.put(state, replace(run, reason=check.reason, not_before_us=cluster_us + AGAIN_US))
         return None
 
     def _after_failure(self, run: WaitingRun, item: ResultItem, cluster_us: int) -> WaitingRun:
