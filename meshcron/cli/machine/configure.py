@@ -257,7 +257,8 @@ def _effect(row: Row, target: Target) -> str:
 def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
     """Save changes, make a running agent reload them if it can, and report their effect. A value None unsets a key.
 
-    Raises Failure. If the reload fails, the files stay changed, unless that would break the shared web page.
+    Raises Failure. If the reload fails, the files stay changed. They are restored only if the agent refuses a change of
+    the keys with which it shares the web page.
     """
     agent = target.agent
     files, old_texts = _save(target, changes)
@@ -272,7 +273,7 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
         # For example, the new share_cert does not match share_key. The page that is shared now must keep working.
         has_refused = isinstance(reloaded, Running) and bool(reloaded.error)
         affects_shared_page = bool(agent.share) and any(name in SHARE_KEYS for name in names)
-        if has_refused and affects_shared_page and files:
+        if has_refused and affects_shared_page and files:  # without a changed file, there is nothing to restore
             _restore(target.main, old_texts, agent)
             raise Failure(f"nothing was changed: {reload_error}{_pair_hint(names)}", JOB_FAILED)
 

@@ -55,7 +55,8 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
     """Configure the stopped agent to join the invitation's cluster at its next start. Returns a warning, or "".
 
     If this machine has an unused cluster of its own, or was removed from the inviting one, its database is quarantined,
-    but only after the invitation was accepted. The call can be repeated after an interruption. Raises StartRefused.
+    but only once it has the cluster's key. If it already has that key and was never a member, the code is not redeemed.
+    The call can be repeated after an interruption. Raises StartRefused.
     """
     data_dir = config.data_dir
     store = Store(data_dir, machine_id())

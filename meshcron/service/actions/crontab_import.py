@@ -222,7 +222,7 @@ class ImportPlan:
         if obstacle and self._take_over:
             return _left_to_cron(line, f"stays with cron: {obstacle}")
 
-        job, job_remarks = self._named_job(line, body, stored)
+        job, job_remarks = self._named_job(line, body, stored)  # this also adds the name to `body`
         effective_job = stored or job  # an import never changes a stored job
         all_remarks = (
             *file_remarks,

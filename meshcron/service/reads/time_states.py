@@ -87,9 +87,9 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
 
     - open: the job or a descendant has an unfinished run for it, or a standalone job's machine has yet to report it.
     - gap: the job has succeeded on no machine.
-    - partial: the job has succeeded on only some of its machines, or a descendant that was due is not complete, or
-      lacks the run of another parent.
-    - done: otherwise. This is the state with which `time` arrives.
+    - partial: the job has succeeded on only some of its machines. Or a descendant has failed, was skipped with work
+      left, lacks the run of another parent, or may have lost its records to pruning.
+    - done: otherwise, also if a child was never triggered. This is the state with which `time` arrives.
 
     `jobs` has the job, its descendants and their parents. Only the job's runs with the variables `digest` count
     ("" = without variables), so a run with DRY_RUN=1 fills no gap. It does set `has_success`.
@@ -101,6 +101,7 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
     records += root.covering(time.at_us)  # such as one skip for all times of a pause
     records = [record for record in records if env_digest(given(record.env)) == digest]
     is_unreported = not digest and _is_unreported(service, root, time)
+    # This sets `gap` or `partial`, and fills `repeats` and `missing`.
     has_open_run = _check_family(service, jobs, _Work(root, records, time.at_us), time)
 
     # A diamond: `dump` triggers `left` and `right`, which are the parents of `report`. If `right` has failed, `report`
@@ -230,12 +231,13 @@ def _children(
         if not records and child.view.created_wall_us > last_end_us:
             continue  # a child that was added on Tuesday was not due on Monday
 
-        # This also holds if there are no records.
+        # The child has no records, or only skips that its parents have caused.
         has_not_run = all(record.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for record in records)
         if rounds and period and has_not_run:
             # The other parents are examined if the child was skipped because of a parent, if this parent's result still
             # waits for theirs, or if this parent was run for a past time. Otherwise the child was never triggered.
-            is_waiting = parent.view.job.name not in rounds.missing(period.start)
+            parents_without_unused_result = rounds.missing(period.start)
+            is_waiting = parent.view.job.name not in parents_without_unused_result
             is_repeated = any(as_of_us(execution.env) for execution in successes)
             if records or is_waiting or is_repeated:
                 records = _of_open_round(service, jobs, rounds, period, records, time)
@@ -271,12 +273,13 @@ def _of_child(
     """The records of a child for a time: those that its parent's runs have triggered, and others for the same work.
 
     `first_success` is the parent's first success for the time. `of_round` has the child's records in the time's round,
-    if it has several parents.
+    if it has several parents. A record can occur twice in the result.
     """
     triggered = _triggered_by(child, parent_executions)
     others = _for_same_time(child, time, of_round)
     if time.is_daily and (triggered or others):
         # `load` has failed after Saturday's `dump`. A plain `meshcron run load` later that Saturday repairs it.
+        # A manual run only repairs: without another record for this time, it does not count.
         others += _manual_runs(child, time.date, since_us=first_success.finished_wall_us)
 
     # The others count only with the variables that the child would inherit from the parent, so a dry run does not.

@@ -47,7 +47,11 @@ def _is_exclusive(job: Job) -> bool:
 
 
 def starts_from_queue(job: Job, trigger: Trigger) -> bool:
-    """Whether a queued tick starts as soon as it has machines. Other ticks then wait for the pause of each machine."""
+    """Whether a queued tick starts as soon as it has machines.
+
+    A tick with conditions (`needs`, `wake`, `only_if`, a rollout or a container) does not. It keeps a machine that was
+    paused after its time, and waits for the end of that pause.
+    """
     return trigger == "schedule" and not job.has_conditions
 
 
@@ -144,7 +148,7 @@ class IntentBuilder:
         if trigger != "manual":
             paused = self._paused(tick_wall_us if is_tick else self._clock.wall_us(now))
         if pending_key and starts_from_queue(state.job, trigger):
-            # For example, the tick of 02:00 leaves the queue at 02:30. It also omits a machine paused since 02:15.
+            # A tick of 02:00 without conditions leaves the queue at 02:30. It also omits a machine paused since 02:15.
             paused |= self._paused(self._clock.wall_us(now))
 
         # Select the machines.

@@ -97,11 +97,11 @@ class Decisions:
         """Return the reason for skipping a run that its job does not let wait; otherwise an empty string."""
         job = state.job
         if run.is_triggered and (quiet := self._obstacles.quiet_time(state, run, None, now)):
-            # A parent or a boot has triggered the run at a time at which its job must not start.
+            # A parent or a boot has triggered the run, and its job must not start now, or all its machines are paused.
             if not quiet.pause:
                 return quiet.reason  # a blackout window or a calendar day skips it
             if _must_not_catch_up(job, run) and not self._state.is_for_past(run):
-                return quiet.reason  # so does a pause, if it is a child run and its job has `catch_up: skip`
+                return quiet.reason  # so does a pause, for a child with `catch_up: skip`, except for a past time
             return ""  # it waits for the end of the pause
         if run.awaits_agent and not _may_wait(job, run):
             # For example, the job got `catch_up: skip` while this run was waiting for an offline machine.
@@ -289,7 +289,7 @@ def _must_not_catch_up(job: Job, run: WaitingRun) -> bool:
 
 
 def _may_wait(job: Job, run: WaitingRun) -> bool:
-    """Whether a run may wait for an offline machine."""
+    """Whether a run may wait for an offline machine. With `wake` it always may, but not for a pause or a check."""
     return job.wake or not _must_not_catch_up(job, run)
 
 
