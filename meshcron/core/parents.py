@@ -12,10 +12,11 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.core.schedule.rounds import rounds_of, shortest_interval_us
+from meshcron.core.schedule.rounds import has_moved_to, rounds_of, shortest_interval_us
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.formats.pending import Join, ParentRun
 
 
@@ -29,7 +30,9 @@ class Parents:
         self.roots = {one.uid: _roots(state, one) for one in filter(None, map(state.named, child.job.parent_jobs))}
         """By the uid of each parent: the jobs whose schedules give it its logical times, by their uids."""
         self._schedules = {uid: one for roots in self.roots.values() for uid, one in roots.items()}
-        self.rounds = rounds_of(frozenset(self._schedules.values()), self.join.since_wall_us or child.created_wall_us)
+        self.boundary_us = self.join.boundary_wall_us or self.join.since_wall_us or child.created_wall_us
+        """If the parents are far apart, the first that is due after this time begins each round (parent_order.py)."""
+        self.rounds = rounds_of(frozenset(self._schedules.values()), self.boundary_us)
         slowest = self.rounds.slowest
         self.frequent = {uid for uid, roots in self.roots.items() if slowest and slowest.isdisjoint(roots.values())}
         """The parents that run more often than once in a round."""
@@ -52,7 +55,7 @@ class Parents:
             times = schedule.latest_before(run.time_us, 0) or 0, run.time_us, tick
             before, own, after = (wall_clock(schedule.timezone).text(one // SECOND_US)[:10] for one in times)
             return before != own == after
-        return run.origin == "schedule" and 4 * (tick - run.time_us) < self.rounds.interval_us
+        return run.origin == "schedule" and has_moved_to(run.time_us, tick, schedule.timezone, self.rounds.interval_us)
 
     def counting(self, runs: Iterable[ParentRun], span: range) -> list[ParentRun]:
         """Return the runs that count for a round."""
@@ -67,11 +70,16 @@ class Parents:
         return is_new and run.time_us <= max(span.stop, self._wall_us)
 
 
+def plain_schedule(job: Job, created_wall_us: int) -> Schedule:
+    """Return a job's schedule without its jitter, which does not affect rounds."""
+    return job_schedule(replace(job, jitter=0), created_wall_us)
+
+
 def _roots(state: State, job: JobState) -> dict[int, Schedule]:
     """Return a job's own schedule if it recurs, or else those of its ancestors."""
     found, queue, seen = {}, [job], {job.job.name}
     for one in queue:
-        schedule = job_schedule(replace(one.job, jitter=0), one.created_wall_us)
+        schedule = plain_schedule(one.job, one.created_wall_us)
         if shortest_interval_us(schedule) or not one.job.parent_jobs:
             found[one.uid] = schedule
             continue

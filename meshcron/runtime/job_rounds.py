@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from meshcron.core.parents import Parents
+from meshcron.core.parent_order import ParentOrder
 from meshcron.core.schedule.rounds import SAMPLE_TICKS
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.core.schedule.words import joined
@@ -13,7 +13,7 @@ from meshcron.domain.run_variables import Run, as_of_us, logical_us
 from meshcron.formats.pending import ParentRun
 
 
-class JobRounds(Parents):
+class JobRounds(ParentOrder):
     """A read-only view of the rounds of one job."""
 
     def period(self, parent: int, logical_us: int) -> range | None:

@@ -13,6 +13,7 @@ from meshcron.core.due_ticks import next_tick
 from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.monitors import check_monitor
 from meshcron.core.one_shots import has_already_run
+from meshcron.core.parent_order import is_rescheduled_parent, paired_descendants
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.blackouts import read_window
@@ -122,6 +123,16 @@ class Schedules:
             return None
         stored = state.named(job.name)
         return JobRounds(state, replace(stored, job=job) if stored else self._draft(job), self._now().wall_us)
+
+    def is_rescheduled_parent(self, old: Job, new: Job) -> bool:
+        """Return whether an edit changes the schedule of a job that has children."""
+        return is_rescheduled_parent(self._agent.state, old, new)
+
+    def descendant_rounds(self, name: str) -> Iterator[tuple[str, JobRounds]]:
+        """Yield the name and the rounds of each job whose rounds depend on the schedule of this one."""
+        for child in paired_descendants(self._agent.state, name):
+            if rounds := self.rounds(child.job):
+                yield child.job.name, rounds
 
     def has_already_run(self, job: Job) -> bool:
         """Return whether an ephemeral job with this name and `@at` time has run, and was deleted."""

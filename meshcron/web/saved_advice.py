@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Job
-from meshcron.service.advice import timing
+from meshcron.service.advice import parent_edits, timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
 from meshcron.service.advice.writes import blocked_children, managed_by_apply
@@ -17,14 +17,19 @@ from meshcron.service.service import Service
 from meshcron.web.page import Page
 
 WARNED_MAX = 10
-"""The most enabled or disabled jobs about which one page warns. Their names are part of its URL."""
+"""The most jobs about which one page warns. Their names are part of its URL."""
 
 
 def parameters(service: Service, old: Job, job: Job) -> dict[str, str]:
     """The query parameters that the next page needs to show the advice; none if there can be no advice."""
+    query: dict[str, str] = {}
     if timing.of_edit(service, old, job):
-        return {"saved": "1", "old_jitter": str(old.jitter), "enabled": "1" if old.disabled else ""}
-    return {"saved": "1"} if job.container or _of_write(Review(service, hints=True), job) else {}
+        query |= {"old_jitter": str(old.jitter), "enabled": "1" if old.disabled else ""}
+    if service.schedules.is_rescheduled_parent(old, job):
+        reordered = parent_edits.reordered_children(service, old, job)[:WARNED_MAX]
+        query |= {"rescheduled": "1", "reordered": ",".join(reordered)}
+    has_advice = query or job.container or _of_write(Review(service, hints=True), job)
+    return {"saved": "1"} | query if has_advice else {}
 
 
 async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
@@ -38,6 +43,10 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
     found = _of_write(review, view.job) + review.of_container(view.job)
     if (jitter := page.query.whole("old_jitter", 0, INDEFINITE_US)) is not None:
         found += timing.of_edit(service, replace(view.job, jitter=jitter, disabled="enabled" in page.query), view.job)
+    if "rescheduled" in page.query:
+        reordered = (page.query.text("reordered") or "").split(",")[:WARNED_MAX]
+        found += parent_edits.changed_order([child for child in reordered if service.catalog.named(child)])
+        found += parent_edits.pairings(service, name)
     return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
 
 

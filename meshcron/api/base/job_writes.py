@@ -15,7 +15,8 @@ from meshcron.domain.model import Job, is_backfill_run
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
-from meshcron.service.advice import one_shots, timing
+from meshcron.service.advice import one_shots, parent_edits, timing
+from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import dropped_fields, paused_cluster
 from meshcron.service.schema import forms
@@ -134,14 +135,27 @@ def write_response(handler: Handler, response: JobResponse, warnings: Sequence[s
 
 
 async def advised_response(
-    handler: Handler, response: JobResponse, body: JsonObject, more: list[str], *, is_patch: bool
+    handler: Handler,
+    response: JobResponse,
+    body: JsonObject,
+    more: list[str],
+    *,
+    stored: JobView | None,
+    is_patch: bool,
 ) -> JobJson:
-    """The response to a write of a job's definition, with the advice on it and `more` warnings."""
-    job, review = response.view.job, Review(handler.context.service, hints="hints" in handler.query)
+    """The response to a write of a job's definition, with the advice on it and `more` warnings.
+
+    `stored` is the job before the write.
+    """
+    service, job = handler.context.service, response.view.job
+    review = Review(service, hints="hints" in handler.query)
+    pairings: list[Advice] = []
     if "hints" in handler.query:  # a user reads the advice, and the job is already stored
         await review.list_projects([job])
+        if stored and service.schedules.is_rescheduled_parent(stored.job, job):
+            pairings = parent_edits.pairings(service, job.name)
     warnings, hints = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()], list[str]()
-    for one in review.of_write(job, body if is_patch else None):
+    for one in review.of_write(job, body if is_patch else None) + pairings:
         (hints if one.level == "hint" else warnings).append(one.message(job.name, "command"))
     result = write_response(handler, response, warnings + more)
     return result | {"hints": hints} if hints else result
@@ -166,7 +180,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     more += edit_warnings(handler, stored, response) + await undelivered(service, [response.view.uid])
     if "runoncreate" in handler.query:
         more += one_shots.of_manual_run(response.view)
-    return await advised_response(handler, response, body, more, is_patch=False)
+    return await advised_response(handler, response, body, more, stored=stored, is_patch=False)
 
 
 async def edit(

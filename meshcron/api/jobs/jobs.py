@@ -144,7 +144,7 @@ class JobHandler(WaitingHandler):
         stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
         behind = edit_warnings(self, stored, result) + await undelivered(self.context.service, [result.view.uid])
-        return await advised_response(self, result, body, ignored + behind, is_patch=True)
+        return await advised_response(self, result, body, ignored + behind, stored=stored, is_patch=True)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT, short=short.removed_job)
     async def delete(self, name: str) -> JobJson:

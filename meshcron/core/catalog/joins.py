@@ -8,7 +8,7 @@ from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.model import Execution, Job, is_manual_run
 from meshcron.domain.run_variables import LOGICAL_TIME, as_of_us, logical_in
-from meshcron.formats.entries import Paired
+from meshcron.formats.entries import JobPut, Paired
 from meshcron.formats.pending import Arrival, Join, ParentRun, WaitingRun
 from meshcron.formats.protocol import Change
 
@@ -36,6 +36,15 @@ def take_arrival(context: EntryContext, entry: Paired) -> Arrival:
     kept = (one for at, one in enumerate(join.runs or ()) if at not in entry.dropped)
     context.add_pending(replace(join, parents=(), round=None, arrivals=join.arrivals[1:], runs=(*kept, *entry.added)))
     return join.arrivals[0]
+
+
+def move_boundaries(context: EntryContext, entry: JobPut) -> None:
+    """Store the boundaries that keep an edited parent in the rounds of its descendants."""
+    for uid, boundary_us in entry.boundaries:
+        child = context.state.jobs.get(uid)
+        if child and not child.job.disabled:  # it may have been deleted or disabled since the proposal
+            join = context.state.joins.get(uid) or Join(uid, ())
+            context.add_pending(replace(join, boundary_wall_us=boundary_us))
 
 
 def note_edited_child(context: EntryContext, old: Job, child: JobState, wall_us: int) -> None:

@@ -25,6 +25,7 @@ from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.one_shots import has_already_run, has_new_time
+from meshcron.core.parent_order import moved_boundaries
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
 from meshcron.core.schedule.schedule import Schedule
@@ -246,6 +247,7 @@ class Proposals:
             call=call,
             has_new_time=self._state.protocol >= Change.ONE_SHOTS and old is not None and has_new_time(old.job, job),
             lost_wall_us=self._last_lost_us(old, job, wall_us) if old else 0,
+            boundaries=moved_boundaries(self._state, old.job, job, wall_us) if old else (),
         )
         return [*preceding, put]
 

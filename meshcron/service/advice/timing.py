@@ -13,6 +13,7 @@ from meshcron.domain.pauses import time_words
 from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME
 from meshcron.domain.working_days import names_working_day
 from meshcron.formats.protocol import Change
+from meshcron.service.advice import parent_edits
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.cluster_views import job_protocol
 from meshcron.service.service import Service
@@ -24,7 +25,11 @@ SCRIPT_KEYS = ("command", "executor_config", "env", "payload", "only_if", "pipe_
 
 def of_edit(service: Service, old: Job, new: Job) -> list[Advice]:
     """The warnings that depend on the previous definition. The edit need not be stored yet."""
-    return [*_changed_delay(service, old, new), *(passed_time(service, new) if old.disabled else ())]
+    warnings = list(_changed_delay(service, old, new))
+    warnings += parent_edits.changed_order(parent_edits.reordered_children(service, old, new))
+    if old.disabled:
+        warnings += passed_time(service, new)
+    return warnings
 
 
 def _changed_delay(service: Service, old: Job, new: Job) -> Iterator[Advice]:

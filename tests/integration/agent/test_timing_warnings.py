@@ -79,3 +79,35 @@ def test_the_form_stores_a_working_day_and_refuses_it_with_a_day_of_the_week(age
     assert form["schedule"] == "0 9 LW * *"
     refused = browser.post("/ui/jobs/pay/edit", **form | {"schedule": "0 9 LW * MON-FRI"})
     assert "W cannot be combined with a day of week" in words(refused.body.decode())
+
+
+def with_child(agent, prefix):
+    """Add hourly parents at :00 and :10 with a child, and return the second parent."""
+    parents = [
+        {"name": f"{prefix}-{name}", "schedule": f"{minute} * * * *", "command": "true", "disabled": True}
+        for name, minute in {"dump": 0, "sync": 10}.items()
+    ]
+    child = {"name": f"{prefix}-report", "command": "true", "parent_jobs": [parent["name"] for parent in parents]}
+    for job in (*parents, child):
+        agent.call("POST", "/v1/jobs", job)
+    return parents[1]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_moving_a_parent_warns_only_if_it_changes_the_order(agent, way):
+    sync = with_child(agent, way)
+    warning = "changes the order of the parents of"
+    later = edited(agent, way, sync, {"schedule": "20 * * * *"})
+    assert warning not in later
+    assert f"Runs after {way}-sync" in agent.call("GET", f"/v1/jobs/{way}-report")["pairing"]
+    close_to_the_next = edited(agent, way, sync, {"schedule": "50 * * * *"})
+    assert warning in close_to_the_next
+    if way == "form":
+        assert "form-report: Runs after form-sync" in later
+        assert "form-report: Runs after form-dump" in close_to_the_next
+
+
+def test_set_states_the_pairing_of_the_children_after_each_change_of_a_schedule(agent, cli):
+    with_child(agent, "set")
+    assert "set-report: Runs after set-sync" in cli("set", "set-sync", "--schedule", "12 * * * *").stderr
+    assert "set-report" not in cli("set", "set-sync", "--retries", "1").stderr

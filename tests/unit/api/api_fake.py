@@ -512,6 +512,9 @@ class FakeCluster(FakeNotifications):
     def rounds(self, job: Job) -> None:
         return None
 
+    def is_rescheduled_parent(self, old: Job, new: Job) -> bool:
+        return False
+
     def logical_text(self, job: Job, wall_us: int) -> str:
         return logical_text(job, 0, wall_us)
 

@@ -5,10 +5,13 @@ from __future__ import annotations
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
+from msgspec.structs import replace
+
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.ledger.interface import Committed
+from meshcron.core.parent_order import moved_boundaries
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
@@ -44,17 +47,37 @@ class Family:
         ]
         self.child = self._put("child", "@manually", tuple(one.job.name for one in self._parents))
 
-    def upgrade(self):
-        self._apply(entries.ProtocolVersion(Change.SCHEDULED_ROUNDS))
+    def upgrade(self, protocol=Change.SCHEDULED_ROUNDS):
+        self._apply(entries.ProtocolVersion(protocol))
 
-    def play(self, until_us):
+    def edit(self, name, schedule):
+        """Give a parent another schedule, as the leader does, and return its previous definition."""
+        old = self.state.named(name)
+        job = replace(old.job, schedule=schedule)
+        self._apply(
+            entries.JobPut(
+                job=job,
+                seen_revision=old.revision,
+                seen_cursor_wall_us=old.cursor_wall_us,
+                wall_us=self.now_us,
+                cursor_wall_us=self.now_us,
+                next_wall_us=0,
+                boundaries=moved_boundaries(self.state, old.job, job, self.now_us),
+            )
+        )
+        self._parents = [self.state.jobs[parent.uid] for parent in self._parents]
+        return old.job
+
+    def play(self, until_us, without=()):
+        """Run the parents up to a time. Their scheduled times in `without` have no success."""
         ticks = []
         for parent in self._parents:
             schedule, tick = job_schedule(parent.job, parent.created_wall_us), self.now_us
             while (tick := schedule.next_after(tick)) and tick <= until_us:
                 ticks.append((tick, parent.uid))
         for tick, uid in sorted(ticks):
-            self._run(self.state.jobs[uid], tick)
+            if tick not in without:
+                self._run(self.state.jobs[uid], tick)
         self.now_us = until_us
 
     def _apply(self, entry):

@@ -157,6 +157,17 @@ def test_distant_parents_are_paired_from_the_one_that_is_first_due_after_the_chi
     assert desk.times("child") == times
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_parent_that_moves_away_from_the_other_keeps_its_place_in_the_round(restarts):
+    """The child is added at second 0, between the time of `a` and the new time of `b`."""
+    desk = family(minutely(50), minutely(59))
+    desk.edit("b", schedule=minutely(12))
+    if restarts:
+        desk.crash()
+    desk.succeed_until(135)
+    assert desk.times("child") == [72, 132]
+
+
 def test_the_repair_of_an_old_round_keeps_its_time_and_leaves_the_frequent_parent_for_the_next():
     desk = family("5,35 * * * * *", minutely(20))
     desk.finish("b", code=1, at=21)

@@ -1,0 +1,164 @@
+"""Keeps the order of a job's parents when a schedule is edited. Since protocol 11.
+
+Parents that are a quarter of their interval or more apart are *distant*. Their times do not show which runs belong
+together: 02:00 and 18:00 can mean one day, or an evening and the next night. So each round begins with the parent that
+is first due after the child's *boundary*, which at first is the time at which the child was added or enabled.
+
+A parent that moved across the boundary would change places with the others. So with each edit, the leader moves the
+boundary out of that parent's way. *Close* parents ignore the boundary, but may become distant by the edit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
+from meshcron.core.parents import Parents, plain_schedule
+from meshcron.core.schedule.rounds import SAMPLE_TICKS, Rounds, moved_tick_us, rounds_of, shortest_interval_us
+from meshcron.core.schedule.schedule import Schedule
+from meshcron.domain.model import Job
+from meshcron.formats.protocol import Change
+
+CHILDREN_MAX = 1000
+"""For how many children an edit keeps the order, because its entry must fit into a message."""
+
+Schedules = Mapping[int, Schedule]
+"""The schedules that give the parents of a job their times, by the uid of the job that has each."""
+
+
+def moved_boundaries(state: State, old: Job, new: Job, wall_us: int) -> tuple[tuple[int, int], ...]:
+    """Return the uid and the new boundary of each job that needs one when the definition `old` is replaced."""
+    if not is_rescheduled_parent(state, old, new):
+        return ()
+    boundaries = []
+    for child in paired_descendants(state, new.name):
+        boundary_us = ParentOrder(state, child, wall_us).new_boundary_us(old, new)
+        if boundary_us:
+            boundaries.append((child.uid, boundary_us))
+    return tuple(boundaries)
+
+
+def is_rescheduled_parent(state: State, old: Job, new: Job) -> bool:
+    """Whether an edit changes the schedule of a job that has children. Jitter does not count."""
+    stored = state.named(new.name)
+    if stored is None or not state.children.get(new.name):
+        return False
+    return plain_schedule(old, stored.created_wall_us) != plain_schedule(new, stored.created_wall_us)
+
+
+def paired_descendants(state: State, name: str) -> Iterator[JobState]:
+    """Return the enabled jobs with several parents whose rounds depend on the schedule of a job, nearest first."""
+    paired = (child for child in _followers(state, name) if child.job.has_several_parents and not child.job.disabled)
+    return islice(paired, CHILDREN_MAX)
+
+
+def _followers(state: State, name: str) -> Iterator[JobState]:
+    """Yield the children of a job, and the descendants to which those pass its times on."""
+    queue, seen = [name], set[int]()
+    for parent in queue:
+        for uid in sorted(set(state.children.get(parent, ())) - seen):
+            seen.add(uid)
+            child = state.jobs[uid]
+            yield child
+            if state.children.get(child.job.name) and not _has_recurring_schedule(child):
+                queue.append(child.job.name)
+
+
+def _has_recurring_schedule(job: JobState) -> bool:
+    return shortest_interval_us(plain_schedule(job.job, job.created_wall_us)) > 0
+
+
+class ParentOrder(Parents):
+    """What the edit of an ancestor from `old` to `new` does to the rounds of one job. It need not be stored yet."""
+
+    def new_boundary_us(self, old: Job, new: Job) -> int:
+        """Return a boundary that keeps the moved parent in its round; 0 = the present boundary stays."""
+        before, after = self._schedules_with(old), self._schedules_with(new)
+        if self._state.protocol < Change.KEPT_ORDER or before == after:
+            return 0
+
+        old_rounds, new_rounds = _rounds(before, self.boundary_us), _rounds(after, self.boundary_us)
+        if _slow_schedules(before, old_rounds).keys() != _slow_schedules(after, new_rounds).keys():
+            return 0  # for example, a daily parent becomes hourly. That is no move
+
+        old_begin_us, new_begin_us = self._moved_round(before, after, old_rounds)
+        if not new_begin_us:
+            return 0
+
+        # Close parents also need the right boundary. If 18:00 moves to 22:00, it goes with the next 02:00 from then on,
+        # because the two are close. Undoing that edit must restore the order.
+        by_boundary = new_rounds.ordered(self.boundary_us)
+        if all(rounds.at(new_begin_us).start == new_begin_us for rounds in (new_rounds, by_boundary)):
+            return 0
+
+        # The middle of the gap before the round. It suits the old schedules too, so that `is_reordered` has the same
+        # result before and after the edit is stored.
+        gap_end_us = min(old_begin_us, new_begin_us)
+        schedules = old_rounds.slowest | new_rounds.slowest
+        gap_start_us = max(schedule.latest_before(gap_end_us - 1, 0) or 0 for schedule in schedules)
+        return (gap_start_us + gap_end_us) // 2
+
+    def is_reordered(self, old: Job, new: Job) -> bool:
+        """Whether another job begins the rounds after the edit.
+
+        Parents that are close before and after it do not count: 02:00 and 02:30 go together in either order.
+        """
+        before, after = self._schedules_with(old), self._schedules_with(new)
+        old_rounds = _rounds(before, self.boundary_us)
+        new_rounds = _rounds(after, self.new_boundary_us(old, new) or self.boundary_us)
+        if old_rounds.first is None and new_rounds.first is None:
+            return False
+
+        old_first, new_first = self._first_jobs(before, old_rounds), self._first_jobs(after, new_rounds)
+        return bool(old_first and new_first) and old_first.isdisjoint(new_first)
+
+    def _moved_round(self, before: Schedules, after: Schedules, old_rounds: Rounds) -> tuple[int, int]:
+        """Return when one of the next rounds begins, and when it begins after the edit if it keeps its runs.
+
+        Both are 0 if that is unclear, because the move is too far.
+        """
+        if self.join.boundary_wall_us:
+            old_rounds = old_rounds.ordered(self.boundary_us)  # the order that earlier edits have kept, also if close
+        interval_us = old_rounds.interval_us
+        for ticks in self._whole_rounds(before, old_rounds):
+            moved = [moved_tick_us(before[uid], after[uid], tick, interval_us) for uid, tick in ticks.items()]
+            if all(moved):
+                return min(ticks.values()), min(moved)
+        return 0, 0
+
+    def _first_jobs(self, schedules: Schedules, rounds: Rounds) -> set[int]:
+        """Return the jobs that begin the next whole round: several if they have the same time, none without rounds."""
+        ticks = next(self._whole_rounds(schedules, rounds), {})
+        begin_us = min(ticks.values(), default=0)
+        return {uid for uid, tick in ticks.items() if tick == begin_us}
+
+    def _whole_rounds(self, schedules: Schedules, rounds: Rounds) -> Iterator[dict[int, int]]:
+        """Yield the time of each of the least frequent jobs in the next rounds, except where one rests."""
+        slow = _slow_schedules(schedules, rounds)
+        if len(slow) < 2:
+            return
+        at_us = self._wall_us
+        for _ in range(SAMPLE_TICKS):
+            at_us = max(schedule.next_after(at_us) or at_us for schedule in slow.values())
+            round_ = rounds.at(at_us)
+            ticks = {uid: schedule.next_after(round_.start - 1) or round_.stop for uid, schedule in slow.items()}
+            if max(ticks.values()) < round_.stop:
+                yield ticks
+
+    def _schedules_with(self, job: Job) -> Schedules:
+        """Return the schedules of the parents as they are if the edited job has this definition."""
+        stored = self._state.named(job.name)
+        if stored is None or stored.uid not in self._schedules:
+            return self._schedules
+        return self._schedules | {stored.uid: plain_schedule(job, stored.created_wall_us)}
+
+
+def _rounds(schedules: Schedules, boundary_us: int) -> Rounds:
+    return rounds_of(frozenset(schedules.values()), boundary_us)
+
+
+def _slow_schedules(schedules: Schedules, rounds: Rounds) -> Schedules:
+    """Return the schedules that have one time in each round."""
+    return {uid: schedule for uid, schedule in schedules.items() if schedule in rounds.slowest}
