@@ -116,6 +116,23 @@ def test_a_shifted_child_is_realigned_and_the_upgrade_neither_repeats_nor_loses_
     assert is_changed
 
 
+def started_after(schedules, failed):
+    """Return the times after which the child starts in the week from Monday, 2027-01-04."""
+    family = Family(schedules, wall_us("2027-01-04 00:00"))
+    family.upgrade()
+    family.play(wall_us("2027-01-11 00:00"), without=[wall_us(time) for time in failed])
+    return [f"{local(tick):%a %H}" for tick, _ in family.starts]
+
+
+def test_a_parent_that_runs_later_at_weekends_is_not_shifted_by_a_failure_of_the_other():
+    starts = started_after("0 4 * * * | 0 5 * * 1-5; 0 9 * * 6,0", failed=["2027-01-05 04:00"])
+    assert starts == ["Mon 05", "Wed 05", "Thu 05", "Fri 05", "Sat 09", "Sun 09"]
+
+
+def test_parents_with_two_times_a_week_on_other_days_start_the_child_twice():
+    assert started_after("0 2 * * 1,4 | 0 3 * * 1,3", failed=[]) == ["Mon 03", "Thu 02"]
+
+
 @pytest.mark.parametrize(
     ("schedules", "added", "text"),
     [
@@ -128,6 +145,7 @@ def test_a_shifted_child_is_realigned_and_the_upgrade_neither_repeats_nor_loses_
         ("0 * * * * | 45 * * * *", "12:50", "Runs after b (for example 01:45), with a of 01:00 that day"),
         ("0 2 * * * | TZ=UTC 0 2 * * *", "12:00", "Runs after b (02:00 UTC), with a of 01:00 that day"),
         ("0 * * * * | 0 2 * * *", "12:00", "Runs after b (02:00), with a run of a since the previous round"),
+        ("0 4 * * * | 0 5 * * 1-5; 0 9 * * 6,0", "12:00", "Runs after b (09:00), with a of 04:00 that day"),
         ("0 2 * * 1,2 | 0 2 * * 4,5", "12:00", "Runs when each parent has triggered it since its last start"),
         ("0 2 * * * | @manually", "12:00", "Runs when each parent has triggered it since its last start"),
     ],
