@@ -57,6 +57,17 @@ class Parents:
             return before != own == after
         return run.origin == "schedule" and has_moved_to(run.time_us, tick, schedule.timezone, self.rounds.interval_us)
 
+    def _displaced_tick_us(self, run: ParentRun) -> int | None:
+        """Return the tick that `forbid` has skipped because a manual run was still running, if there is one."""
+        job = self._state.jobs[run.parent].job
+        schedule = self.roots[run.parent].get(run.parent)
+        if run.origin != "manual" or job.concurrency != "forbid" or schedule is None:
+            return None
+        if job.jitter or job.standalone:  # that tick may yet run: later, or on a machine that starts it by itself
+            return None
+        tick = schedule.next_after(run.time_us)
+        return tick if tick and tick <= run.ended_wall_us else None
+
     def counting(self, runs: Iterable[ParentRun], span: range) -> list[ParentRun]:
         """Return the runs that count for a round."""
         from_us = self.rounds.previous_us(span)
@@ -64,7 +75,10 @@ class Parents:
 
     def _counts(self, run: ParentRun, span: range) -> bool:
         if run.parent not in self.frequent:
-            return run.time_us < span.stop and self._round_time_us(run) in span
+            if run.time_us >= span.stop:
+                return False
+            displaced_us = self._displaced_tick_us(run)
+            return self._round_time_us(run) in span or (displaced_us is not None and displaced_us in span)
         # Only its newest run is kept. That run stands for the earlier ones, when a past round is completed.
         is_new = run.time_us >= span.start or not run.is_used
         return is_new and run.time_us <= max(span.stop, self._wall_us)

@@ -168,6 +168,37 @@ def test_a_parent_that_moves_away_from_the_other_keeps_its_place_in_the_round(re
     assert desk.times("child") == [72, 132]
 
 
+def with_manual_run_from_65_to(end, *, first_code=0, concurrency="forbid"):
+    """`a` is due at the seconds 10 and 70."""
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", concurrency=concurrency)
+    desk.finish("a", code=first_code, at=11)
+    desk.succeed_until(65)
+    desk.ask(commands.RunJob("a", {}))
+    desk.finish("a", at=end)
+    return desk
+
+
+def test_a_manual_run_counts_for_the_time_that_forbid_skips_because_of_it():
+    desk = with_manual_run_from_65_to(75)
+    desk.succeed_until(145)
+    assert (desk.times("a"), desk.times("child")) == ([10, 65, 130], [20, 80, 140])
+
+
+def test_a_manual_run_that_completes_the_round_before_does_not_count_again():
+    desk = with_manual_run_from_65_to(75, first_code=1)
+    desk.succeed_until(145)
+    assert desk.times("child") == [65, 140]
+
+
+@pytest.mark.parametrize(("end", "concurrency"), [(66, "forbid"), (75, "allow"), (75, "queue")])
+def test_a_manual_run_that_displaces_no_time_does_not_stand_in_for_its_failure(end, concurrency):
+    desk = with_manual_run_from_65_to(end, concurrency=concurrency)
+    desk.finish("a", code=1, at=78)
+    desk.succeed_until(85)
+    assert desk.times("child") == [20]
+
+
 def test_the_repair_of_an_old_round_keeps_its_time_and_leaves_the_frequent_parent_for_the_next():
     desk = family("5,35 * * * * *", minutely(20))
     desk.finish("b", code=1, at=21)
