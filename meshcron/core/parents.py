@@ -52,9 +52,8 @@ class Parents:
     def _stands_for(self, run: ParentRun, tick: int, schedule: Schedule) -> bool:
         """A run of 02:00 follows its schedule to 02:30. A repeat for 00:00 stands for the first tick of its date."""
         if run.origin == "repeat" and tick <= run.ended_wall_us:
-            times = schedule.latest_before(run.time_us, 0) or 0, run.time_us, tick
-            before, own, after = (wall_clock(schedule.timezone).text(one // SECOND_US)[:10] for one in times)
-            return before != own == after
+            is_same_date = _date(schedule, run.time_us) == _date(schedule, tick)
+            return is_same_date and precedes_ticks_of_date(schedule, run.time_us)
         return run.origin == "schedule" and has_moved_to(run.time_us, tick, schedule.timezone, self.rounds.interval_us)
 
     def _displaced_tick_us(self, run: ParentRun) -> int | None:
@@ -87,6 +86,16 @@ class Parents:
 def plain_schedule(job: Job, created_wall_us: int) -> Schedule:
     """Return a job's schedule without its jitter, which does not affect rounds."""
     return job_schedule(replace(job, jitter=0), created_wall_us)
+
+
+def precedes_ticks_of_date(schedule: Schedule, wall_us: int) -> bool:
+    """Whether a schedule has no tick from the start of a time's date up to and including that time."""
+    latest_us = schedule.latest_before(wall_us, 0) or 0
+    return _date(schedule, latest_us) != _date(schedule, wall_us)
+
+
+def _date(schedule: Schedule, wall_us: int) -> str:
+    return wall_clock(schedule.timezone).text(wall_us // SECOND_US).partition("T")[0]
 
 
 def _roots(state: State, job: JobState) -> dict[int, Schedule]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from meshcron.core.parent_order import ParentOrder
+from meshcron.core.parents import precedes_ticks_of_date
 from meshcron.core.schedule.rounds import SAMPLE_TICKS
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.core.schedule.words import joined
@@ -22,8 +23,24 @@ class JobRounds(ParentOrder):
 
     def time_us(self, parent: int, run: Run) -> int:
         """Return the time that decides the round of a run of a parent, or of the job after that parent."""
+        if not as_of_us(run.env):
+            return logical_us(run)
         repeat = ParentRun(parent, "", logical_us(run), run.scheduled_wall_us, "repeat")
-        return self._round_time_us(repeat) if as_of_us(run.env) else repeat.time_us
+        if run.uid == self.join.uid and parent not in self.frequent and self.rounds.slowest:
+            return self._own_round_time_us(repeat)
+        return self._round_time_us(repeat)
+
+    def _own_round_time_us(self, repeat: ParentRun) -> int:
+        """Return the time that decides the round of a repeat of the job itself. It is the same for all parents.
+
+        With `dump` at 23:30 and `sync` at 00:30, the job's runs have the time of `sync`. A repeat for Tuesday 00:30
+        belongs to Monday's `dump`, although it precedes the first `dump` of its date.
+        """
+        ticks = {schedule: schedule.next_after(repeat.time_us - 1) for schedule in self.rounds.slowest}
+        if all(precedes_ticks_of_date(schedule, repeat.time_us) for schedule in ticks):
+            stood_for = (tick for schedule, tick in ticks.items() if tick and self._stands_for(repeat, tick, schedule))
+            return min(stood_for, default=repeat.time_us)
+        return repeat.time_us
 
     def times(self, logical_us: int) -> dict[str, dict[str, int]]:
         """Return, for each parent, the scheduled jobs that lead to its run of that round, with their logical times.

@@ -222,12 +222,16 @@ def _children(
         # round. It is also None if this parent has no run for each round, such as an hourly one beside a daily one.
         rounds = service.schedules.rounds(child.view.job)
         period = rounds.period(parent.view.uid, time.logical_us) if rounds else None
-        of_round: list[Record] = []
-        if child.view.job.has_several_parents:
-            span = _round_span(time, first_success, period, has_rounds=rounds is not None)
-            of_round = child.within(span, rounds, parent.view.uid)
+        span = _round_span(time, first_success, period, has_rounds=rounds is not None)
+        of_round = child.within(span, rounds, parent.view.uid) if child.view.job.has_several_parents else []
 
         records = _of_child(child, ended, first_success, time, of_round)
+        if rounds and period:
+            # With parents at 23:00 and 00:00, a run with `--as-of` for Tuesday 00:00 has the date of Tuesday's first
+            # parent, but does the work of the night before.
+            requested = [record for record in records if as_of_us(record.env) and not parent_run_of(record)]
+            of_other_rounds = [record for record in requested if rounds.time_us(parent.view.uid, record) not in span]
+            records = [record for record in records if record not in of_other_rounds]
         if not records and child.view.created_wall_us > last_end_us:
             continue  # a child that was added on Tuesday was not due on Monday
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from itertools import pairwise
 
 import pytest
 
@@ -82,6 +83,38 @@ def test_the_printed_commands_run_a_child_of_two_parents_once_for_each_day(agent
         cli(*shlex.split(command))
     assert cli(*GAPS).stdout.count("already succeeded") == 3
     assert [(tmp_path / job).read_text().split() for job in ("export", "sync", "report")] == [DAYS] * 3
+
+
+def test_a_night_whose_second_parent_was_repaired_after_midnight_has_already_succeeded(agent, cli, tmp_path):
+    log = f"echo $MESHCRON_LOGICAL_DATE >>{tmp_path}/$MESHCRON_JOB"
+    agent.add("export", log, "30 23 * * *", disabled=True)
+    agent.add("sync", log, "30 0 * * *", disabled=True)
+    agent.add("report", log, parent_jobs=["export", "sync"])
+    cli("run", "export", "--day", DAYS[0], "--yes")
+    cli("run", "sync", "--day", DAYS[1], "--yes")
+    for parent, day in ("export", DAYS[0]), ("sync", DAYS[1]):
+        assert "already succeeded" in cli("run", parent, "--day", day, "--only-failed", "--yes").stdout
+    assert [(tmp_path / job).read_text().split() for job in ("export", "report")] == [DAYS[:1], DAYS[1:2]]
+
+
+@pytest.mark.parametrize("sync_time", ["0 0", "30 0"])
+@pytest.mark.parametrize("how", ["--again", "--as-of"])
+def test_the_repeat_of_a_child_for_one_night_does_not_count_for_the_next(agent, cli, tmp_path, sync_time, how):
+    def states():
+        query = f"since={DAYS[0]}T12:00:00Z&until={DAYS[2]}T12:00:00Z"
+        return [[time["state"] for time in agent.call("GET", f"/v1/jobs/{job}/times?{query}")] for job in parents]
+
+    parents = "export", "sync"
+    agent.add("export", schedule="0 23 * * *", disabled=True)
+    agent.add("sync", schedule=f"{sync_time} * * *", disabled=True)
+    agent.add("report", f"test -e {tmp_path}/repaired", parent_jobs=parents)
+    for evening, morning in pairwise(DAYS):
+        cli("run", "export", "--day", evening, "--yes")
+        cli("run", "sync", "--day", morning, "--yes", code=1)
+    (tmp_path / "repaired").touch()
+    first_night = min(agent.executions("report"), key=lambda execution: execution["logical_time"])
+    cli("run", "report", how, first_night["run_id"] if how == "--again" else DAYS[1], "--wait")
+    assert states() == [["done", "partial"], ["done", "partial"]]
 
 
 def test_a_period_does_not_resume_at_a_failed_child_of_two_parents(agent, cli):
