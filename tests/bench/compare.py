@@ -28,6 +28,7 @@ import http_instant
 import http_post
 import idle
 import instant
+import job_list
 import kinds
 import lateness
 import page
@@ -418,11 +419,12 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "idle": idling,
     "disk": writing,
     "get": gets,
+    "list": job_list.compare,
     "tick": ticks,
     "events": streams,
     "page": overviews,
 }
-ALONE = frozenset({"kinds", "http", "ls", "starting", "events", "page"})
+ALONE = frozenset({"kinds", "http", "ls", "starting", "list", "events", "page"})
 """The figures that are measured only with one agent."""
 
 
