@@ -39,6 +39,13 @@ AND (:status = '' OR status = :status)
 AND NOT (scheduled_wall_us > :due_wall_us AND trigger = 'schedule' AND (status = 'armed' OR status = 'skipped'))
 ORDER BY idx, rowid LIMIT :limit OFFSET :offset;
 
+-- name: last_skipped_executions
+-- Those of the jobs in the JSON array :uids whose newest execution was skipped, as `skipped_executions` requires.
+SELECT job.value FROM json_each(:uids) AS job WHERE 'skipped' = (
+    SELECT status FROM executions INDEXED BY executions_by_job WHERE uid = job.value AND run_id NOT GLOB '*-backfill'
+    ORDER BY idx DESC, rowid DESC LIMIT 1
+);
+
 -- name: skipped_executions
 -- The reason and tick time if a job's latest run started on no agent. Otherwise no row.
 SELECT reason, max(scheduled_wall_us, until_wall_us) FROM executions AS newest

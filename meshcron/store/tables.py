@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -98,6 +98,11 @@ class Tables:
         """Return a page of one job's executions in log order, including unfinished ones."""
         name = "executions_newest_first" if newest_first else "executions_oldest_first"
         return self._executions(name, uid=uid, offset=offset, limit=limit, **_selected(only))
+
+    def last_skipped(self, uids: Sequence[int]) -> set[int]:
+        """Return those of these jobs whose newest execution was skipped. For all others, `skipped` returns None."""
+        values = {"uids": msgspec.json.encode(uids).decode()}
+        return {uid for (uid,) in self._connection.execute(_SQL["last_skipped_executions"], values)}
 
     def skipped(self, uid: int) -> tuple[str, int] | None:
         """Return (reason, scheduled time) if a job's latest run was skipped on all its machines, otherwise None."""

@@ -1,16 +1,17 @@
-"""Filters, sorts and pages the list of jobs. Works in batches, so that many jobs or readers do not delay a run."""
+"""Filters, sorts, pages and renders the job list. Works in batches, so that many jobs or readers delay no run."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, starmap
 from operator import itemgetter
 from typing import Annotated, Any
 
 from msgspec.structs import replace
 
+from meshcron.api.base.encoded_jobs import EncodedJob, EncodedJobs
 from meshcron.api.base.parameters import TAGS, Pairs, Parameter
 from meshcron.cache import SharedResults
 from meshcron.domain.commands import JobView
@@ -98,6 +99,9 @@ time that all readers together spend on searching."""
 CACHED_MAX = 8
 """The most cached results. With 100,000 jobs each result takes 1 MB."""
 
+SKIP_CHECK_JOBS = 50
+"""How many listed jobs one query checks for a skipped run. It must be short, because a commit repeats it."""
+
 
 class JobLists:
     """Finds the jobs that a query asks for.
@@ -115,6 +119,9 @@ class JobLists:
             CACHED_MAX, monotonic, lambda seconds: (1 + CACHE_FACTOR) * seconds
         )
         self._last_runs = last_runs
+        self._encoded = EncodedJobs()
+        self._pruned_for: Sequence[str] = ()
+        """The result of `Service.job_names` when deleted jobs were last removed from `_encoded`."""
         self._shared: Statuses | None = None
         self.turnstile = Turnstile()
         """All readers of long lists pass it between batches, so a due run waits for only one."""
@@ -136,28 +143,63 @@ class JobLists:
     def _expire_shared(self) -> None:
         self._shared = None
 
-    def show(self, view: JobView, notes: MachineNotes | None = None, statuses: Statuses | None = None) -> JobJson:
-        """Renders a job for a response, with the fields that come from its executions. A list shares the arguments."""
-        attrs = self._service.catalog.named(view.job.name)
+    def show(self, view: JobView) -> JobJson:
+        """Renders one job for a response, with the fields that come from its executions."""
+        return views.job(*self._inputs(view))
+
+    def rendered(self, names: Sequence[str]) -> Iterator[JobJson]:
+        """Like `show`, for those of these jobs that still exist when the iterator reaches them."""
+        return starmap(views.job, self._listed_inputs(names))
+
+    def encoded(self, names: Sequence[str]) -> Iterator[EncodedJob | JobJson]:
+        """Like `rendered`, but an unchanged job comes from the cache. Use the items only for compact JSON."""
+        all_names = self._service.job_names()
+        if all_names is not self._pruned_for:  # a job was added, deleted or renamed
+            self._encoded.keep_only(self._service.catalog.uids)
+            self._pruned_for = all_names
+        return map(self._encoded.render, self._listed_inputs(names))
+
+    def _listed_inputs(self, names: Sequence[str]) -> Iterator[views.JobInputs]:
+        """The inputs of each job of a list. One query finds the few jobs among many whose skip reason must be read."""
+        service, catalog = self._service, self._service.catalog
+        statuses, notes = self.statuses(), MachineNotes(service)
+        skipped_uids: set[int] = set()
+        checked_until, checked_at = 0, catalog.applied
+        for position, name in enumerate(names):
+            # A list pauses between its batches. A commit in such a pause may skip a run of a job that was checked.
+            if position == checked_until or catalog.applied != checked_at:
+                checked_until, checked_at = position + SKIP_CHECK_JOBS, catalog.applied
+                uids = map(catalog.uids.get, names[position:checked_until])
+                skipped_uids = service.tables.last_skipped(list(filter(None, uids)))
+            if view := catalog.job_view(name):
+                yield self._inputs(view, statuses, notes, may_be_skipped=view.uid in skipped_uids)
+
+    def _inputs(
+        self,
+        view: JobView,
+        statuses: Statuses | None = None,
+        notes: MachineNotes | None = None,
+        *,
+        may_be_skipped: bool = True,
+    ) -> views.JobInputs:
+        """Collects all that the JSON of a job depends on. The jobs of a list share `statuses` and `notes`."""
+        service, catalog = self._service, self._service.catalog
+        attrs = catalog.named(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if attrs and (attrs.success_count, attrs.error_count) == (view.success_count, view.error_count):
             last_run = self._last_runs.of(attrs)
-        if (real := self._service.coming(view.job, 1)) is not None:
+        if (real := service.coming(view.job, 1)) is not None:
             view = replace(view, next_wall_us=next(iter(real), None))
-        shown = views.job(
-            view,
-            self._service.skip_reason(view) if attrs and attrs.recorded else "",
-            last_run,
-            self._armed_us(attrs) if attrs else None,
-            self._service.wait_reason(view.uid),
-            self._service.catalog.waits_for(view.uid),
-            (statuses or self._shared_statuses()).of(attrs) if attrs and last_run else None,
-        )
-        holders = self._service.catalog.holders
-        if view.job.standalone or view.uid in holders.by_job:
-            notes = notes or MachineNotes(self._service)
-            shown["standalone_state"] = views.standalone(holders.of(view.uid), notes.of(view.uid))
-        return shown
+        skip_reason = service.skip_reason(view) if may_be_skipped and attrs and attrs.recorded else ""
+        armed_wall_us = self._armed_us(attrs) if attrs else None
+        wait_reason = service.wait_reason(view.uid)
+        waits_for = catalog.waits_for(view.uid)
+        status = (statuses or self._shared_statuses()).of(attrs) if attrs and last_run else None
+        standalone_state = None
+        if view.job.standalone or view.uid in catalog.holders.by_job:
+            notes = notes or MachineNotes(service)
+            standalone_state = views.standalone(catalog.holders.of(view.uid), notes.of(view.uid))
+        return view, skip_reason, last_run, armed_wall_us, wait_reason, waits_for, status, standalone_state
 
     def _armed_us(self, attrs: JobAttributes) -> int | None:
         """The next tick that is already decided. It comes before `next_wall_us`. Past ticks are ignored, because they

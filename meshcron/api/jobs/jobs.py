@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Literal, TypedDict, cast
 
 from msgspec.structs import replace
 
@@ -37,7 +37,6 @@ from meshcron.service.schema import fields, forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobInput, JobJson, RecentRunJson
 from meshcron.service.schema.json_types import Name, about
-from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
 
 RECENT_MAX = 100
@@ -76,13 +75,14 @@ class RenameInput(TypedDict):
 class JobsHandler(Handler):
     @operation(Section.JOBS, "viewer", "List the jobs", *QUERY, RECENT, *PAGE, short=short.job)
     async def get(self) -> Listing[JobJson]:
-        service, lists = self.context.service, self.context.job_lists
+        lists = self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
         names, total = await lists.choose(self.query)
-        notes, views = MachineNotes(service), (view for name in names for view in service.jobs([name]))
-        statuses = lists.statuses()
-        jobs = (lists.show(view, notes, statuses) | self._recent(view.job.name, recent) for view in views)
-        return Listing(batches(jobs), total)
+        if recent or self.pretty or self._short_format:
+            jobs = (job | self._recent(str(job["name"]), recent) for job in lists.rendered(names))
+            return Listing(batches(jobs), total)
+        # All callers share the cached JSON, so it must not depend on the caller or the query.
+        return cast("Listing[JobJson]", Listing(batches(lists.encoded(names)), total))
 
     @save_operation
     async def post(self) -> JobJson:

@@ -53,6 +53,10 @@ def encode(value: object, pretty: bool = False) -> bytes:
     return ujson.dumps(value, escape_forward_slashes=False, allow_nan=False, indent=2 if pretty else 0).encode("ascii")
 
 
+JobInputs = tuple[JobView, str, LastRun | None, int | None, str, Sequence[str], JobStatus | None, StandaloneJson | None]
+"""The arguments of `job`, in order."""
+
+
 def job(
     view: JobView,
     skip_reason: str = "",
@@ -61,11 +65,14 @@ def job(
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
     status: JobStatus | None = None,
+    standalone_state: StandaloneJson | None = None,
 ) -> JobJson:
     """A job as GET returns it: its definition and its state. A client can send the result back unchanged.
 
     `armed_wall_us` is a committed tick that has not started yet. `waits_for` lists the offline machines that will catch
     up on a missed run.
+
+    The result must depend only on the arguments, because api/base/encoded_jobs.py caches it until they change.
     """
     last_run = last_run or LastRun(view.last_status)
     next_wall_us = min((tick for tick in (armed_wall_us, view.next_wall_us) if tick is not None), default=None)
@@ -97,6 +104,8 @@ def job(
         state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
     shown = definition(view.job)
     shown.update(state)
+    if standalone_state is not None:
+        shown["standalone_state"] = standalone_state
     return shown
 
 

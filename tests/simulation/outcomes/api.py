@@ -14,6 +14,7 @@ from meshcron.api.base.local import HOST
 from meshcron.api.routes import make_app
 from meshcron.core.agent import Agent
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.runtime.schedules import Schedules
 from meshcron.service.service import Service
 from tests.simulation.cluster import Cluster
@@ -32,10 +33,14 @@ class Response(NamedTuple):
 
 
 class SimulatedApi:
-    """Sends each request to the leader. The simulation continues while the request waits."""
+    """Sends each request to the leader. The simulation continues while the request waits.
 
-    def __init__(self, world: Cluster) -> None:
+    With an `admin_token`, authentication is on, and `send` uses that token.
+    """
+
+    def __init__(self, world: Cluster, admin_token: str = "") -> None:
         self._world = world
+        self._admin_token = admin_token
         self._loop = _Loop(world)
         self._app: tuple[Agent, Api] | None = None
 
@@ -52,16 +57,21 @@ class SimulatedApi:
         return response
 
     def _send_once(self, method: str, path: str, body: object) -> Response:
+        response = self.send_raw(method, path, body, self._admin_token)
+        is_json = not path.startswith("/ping/") or response.status >= 400
+        return response._replace(body=json.loads(response.body) if is_json else None)
+
+    def send_raw(self, method: str, path: str, body: object = None, token: str = "") -> Response:
+        """Send a request once. The body of the response is bytes."""
         leader = led(self._world)
         if self._app is None or self._app[0] is not leader.agent:
             self._app = leader.agent, self._app_of(leader)
         content = b"" if body is None else json.dumps(body).encode()
-        headers = {"Content-Type": "application/json"}
+        headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
         request = ask_inside(self._app[1], method, path, headers, content, most=RESPONSE_BYTES_MAX)
         response = self._loop.run_until_complete(request)
         assert response is not None
-        is_json = not path.startswith("/ping/") or response.status >= 400
-        return Response(response.status, response.headers, json.loads(response.body) if is_json else None)
+        return Response(response.status, response.headers, response.body)
 
     def _app_of(self, host: Host) -> Api:
         service = Service(
@@ -73,7 +83,8 @@ class SimulatedApi:
             read_output=None,
             containers=None,
         )
-        settings = ApiSettings(agent=host.name, allowed_hosts=allowed_hosts([HOST]), auth_on=False, trust_lan=True)
+        hosts, auth_on = allowed_hosts([HOST]), bool(self._admin_token)
+        settings = ApiSettings(agent=host.name, allowed_hosts=hosts, auth_on=auth_on, trust_lan=True)
         return make_app(service, settings, wall_clock_us=lambda: host.now().wall_us, monotonic=self._loop.time)
 
     async def _propose(self, command, key):
@@ -84,7 +95,7 @@ class SimulatedApi:
 
 
 class _Tables:
-    """The queries of meshcron/store/tables.py that the requests of stories need, on a simulated disk."""
+    """The queries of meshcron/store/tables.py that the simulated requests need, on a simulated disk."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -96,6 +107,13 @@ class _Tables:
         assert only is None
         found = [one for one in self._records() if one.uid == uid]
         return (found[::-1] if newest_first else found)[offset : offset + limit]
+
+    def execution_count(self, uid, only=None):
+        assert only is None
+        return sum(one.uid == uid for one in self._host.disk.executions.values())
+
+    def complete_from(self, uid):
+        return 0  # a simulated disk keeps no older failures, so its history has no gap
 
     def run_executions(self, run_id):
         return [one for one in self._records() if one.run_id == run_id]
@@ -116,8 +134,19 @@ class _Tables:
     def applied_index(self):
         return int(self._host.disk.tables["meta"]["applied"].value.split()[0])
 
+    def last_skipped(self, uids):
+        newest = {one.uid: one for one in self._records() if not one.is_backfill}
+        return {uid for uid in uids if uid in newest and newest[uid].status is Status.SKIPPED}
+
     def skipped(self, uid):
-        return None  # only for `skip_reason`, which the check does not read
+        records = [one for one in self._host.disk.executions.values() if one.uid == uid and not one.is_backfill]
+        newest = max(reversed(records), key=lambda one: one.index, default=None)
+        if newest is None or newest.status is not Status.SKIPPED or newest.attempt != 1:
+            return None
+        first_attempts = [one for one in records if one.run_id == newest.run_id and one.attempt == 1]
+        if any(one.status is not Status.SKIPPED for one in first_attempts):
+            return None
+        return newest.reason, max(newest.scheduled_wall_us, newest.until_wall_us)
 
     def audit(self, before_index, limit):
         return []  # only for the warning that a job has changed since a run

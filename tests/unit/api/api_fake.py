@@ -368,6 +368,9 @@ class FakeCluster(FakeNotifications):
         found.sort(key=lambda row: row.index, reverse=newest_first)
         return found[offset : offset + limit]
 
+    def last_skipped(self, uids):
+        return set(filter(self.skipped, uids))
+
     def skipped(self, uid: int) -> tuple[str, int] | None:
         newest = next(iter(self.executions(uid, newest_first=True, offset=0, limit=1)), None)
         found = newest is not None and newest.status is Status.SKIPPED
