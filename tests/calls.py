@@ -12,7 +12,10 @@ BUDGETS = {
     "a run in the core": 1436,
     "a queued run in the core, each second": 3,
     "a GET of a job": 367,
+    "a POST of a job": 1907,
     "a listed job": 75,
+    "a job of a first list": 78,
+    "a job of a repeated list": 36,
     "a queued run of a listed job": 25,
 }
 """The most calls that each of these may cost. A commit that raises a budget says why (tests/README.md#budgets)."""

@@ -30,7 +30,8 @@ def start_counting(connection, data):
 def stop_counting(connection):
     profile.disable()
     own = (one for one in profile.getstats() if getattr(one.code, "co_filename", "").startswith(PACKAGE))
-    print(f"calls: {sum(callee.callcount for one in own for callee in one.calls or ())}", flush=True)
+    calls, request = sum(callee.callcount for one in own for callee in one.calls or ()), connection._request_start_line
+    print(f"calls of {request.method} {request.path}: {calls}", flush=True)
     finish(connection)
 
 

@@ -1,4 +1,4 @@
-"""A real agent stays within its budgets: the function calls of a read, and the processes of a run."""
+"""A real agent stays within its budgets: the function calls of a request, and the processes of a run."""
 
 from __future__ import annotations
 
@@ -28,11 +28,23 @@ def counting(tmp_path):
     agent.stop()
 
 
+def fewest_calls(agent, requests):
+    """The lowest count of these requests. Others include the agent's periodic work, or fill a cache."""
+    for request in requests:
+        agent.call(*request)
+    agent.call("GET", "/v1/leader")  # its response proves that the last request is logged
+    counts = re.findall(r"^calls of (\S+ \S+): (\d+)$", agent.log, re.MULTILINE)
+    sent = {f"{method} {path}" for method, path, *_ in requests}
+    return min([int(calls) for request, calls in counts if request in sent][-len(requests) :])
+
+
 def calls_of_get(agent, path):
-    """The lowest count of several requests. Others include the agent's periodic work, or fill a cache."""
-    for _ in range(REPEATS + 1):  # the last one may not be logged yet
-        agent.call("GET", path)
-    return min(map(int, re.findall(r"^calls: (\d+)$", agent.log, re.MULTILINE)[-REPEATS:]))
+    return fewest_calls(agent, [("GET", path)] * REPEATS)
+
+
+def calls_of_pages(agent, starts, size):
+    """The lowest count among the pages of the job list that begin at `starts`."""
+    return fewest_calls(agent, [("GET", f"/v1/jobs?_start={start}&_end={start + size}") for start in starts])
 
 
 def add_and_run(agent, numbers):
@@ -43,11 +55,31 @@ def add_and_run(agent, numbers):
 
 @has_budget
 def test_reading_and_listing_jobs_stay_within_their_budgets(counting):
+    """With `?pretty`, a list renders every job. Otherwise a repeated list takes them from the cache."""
+    paths = {"a listed job": "/v1/jobs?pretty", "a job of a repeated list": "/v1/jobs"}
     add_and_run(counting, range(1))
     assert_within_budget("a GET of a job", calls_of_get(counting, "/v1/jobs/job-0"))
-    one = calls_of_get(counting, "/v1/jobs")
+    with_one_job = {budget: calls_of_get(counting, path) for budget, path in paths.items()}
     add_and_run(counting, range(1, 41))
-    assert_within_budget("a listed job", (calls_of_get(counting, "/v1/jobs") - one) / 40)
+    for budget, path in paths.items():
+        assert_within_budget(budget, (calls_of_get(counting, path) - with_one_job[budget]) / 40)
+
+
+@has_budget
+def test_a_first_list_stays_within_its_budget(counting):
+    """Each job is on only one page, so none comes from the cache."""
+    add_and_run(counting, range(41))
+    with_one_job = calls_of_pages(counting, range(5), size=1)
+    with_nine_jobs = calls_of_pages(counting, range(5, 41, 9), size=9)
+    assert_within_budget("a job of a first list", (with_nine_jobs - with_one_job) / 8)
+
+
+@has_budget
+def test_creating_a_job_stays_within_its_budget(counting):
+    """The count includes the core's calls for the commit, but not those of the thread that writes to the disk."""
+    job = {"schedule": "@every 24h", "command": "/usr/bin/uptime", "owner": "Ops team"}
+    requests = [("POST", "/v1/jobs", job | {"name": f"job-{number}"}) for number in range(REPEATS)]
+    assert_within_budget("a POST of a job", fewest_calls(counting, requests))
 
 
 @has_budget
