@@ -11,7 +11,7 @@ boundary out of that parent's way. *Close* parents ignore the boundary, but may 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import islice, permutations
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
@@ -101,38 +101,43 @@ class ParentOrder(Parents):
         return (gap_start_us + gap_end_us) // 2
 
     def is_reordered(self, old: Job, new: Job) -> bool:
-        """Whether another job begins the rounds after the edit.
+        """Whether the edit reverses the order of two parents in their round.
 
-        Parents that are close before and after it do not count: 02:00 and 02:30 go together in either order.
+        Two that are close before and after it do not count: 02:00 and 02:30 go together in either order.
         """
         before, after = self._schedules_with(old), self._schedules_with(new)
         old_rounds = _rounds(before, self.boundary_us)
         new_rounds = _rounds(after, self.new_boundary_us(old, new) or self.boundary_us)
-        if old_rounds.first is None and new_rounds.first is None:
-            return False
+        old_ticks = next(self._whole_rounds(before, old_rounds), {})
+        new_ticks = next(self._whole_rounds(after, new_rounds), {})
 
-        old_first, new_first = self._first_jobs(before, old_rounds), self._first_jobs(after, new_rounds)
-        return bool(old_first and new_first) and old_first.isdisjoint(new_first)
+        for first, second in permutations(old_ticks.keys() & new_ticks.keys(), 2):
+            old_lead_us = old_ticks[second] - old_ticks[first]
+            new_lag_us = new_ticks[first] - new_ticks[second]
+            # If 02:00 and 20:00 get the same time, one of them has moved into another round.
+            has_joined = new_lag_us == 0 and 2 * old_lead_us >= old_rounds.interval_us
+            is_reversed = has_joined or (old_lead_us > 0 and new_lag_us > 0)
+            is_distant = 4 * old_lead_us >= old_rounds.interval_us or 4 * new_lag_us >= new_rounds.interval_us
+            if is_reversed and is_distant:
+                return True
+        return False
 
     def _moved_round(self, before: Schedules, after: Schedules, old_rounds: Rounds) -> tuple[int, int]:
         """Return when one of the next rounds begins, and when it begins after the edit if it keeps its runs.
 
-        Both are 0 if that is unclear, because the move is too far.
+        Both are 0 if the move is too far for that.
         """
         if self.join.boundary_wall_us:
             old_rounds = old_rounds.ordered(self.boundary_us)  # the order that earlier edits have kept, also if close
         interval_us = old_rounds.interval_us
         for ticks in self._whole_rounds(before, old_rounds):
             moved = [moved_tick_us(before[uid], after[uid], tick, interval_us) for uid, tick in ticks.items()]
-            if all(moved):
-                return min(ticks.values()), min(moved)
+            if not all(moved):
+                continue
+            if max(moved) - min(moved) >= interval_us:
+                break  # it has passed a parent of the next or previous round. The others keep their order
+            return min(ticks.values()), min(moved)
         return 0, 0
-
-    def _first_jobs(self, schedules: Schedules, rounds: Rounds) -> set[int]:
-        """Return the jobs that begin the next whole round: several if they have the same time, none without rounds."""
-        ticks = next(self._whole_rounds(schedules, rounds), {})
-        begin_us = min(ticks.values(), default=0)
-        return {uid for uid, tick in ticks.items() if tick == begin_us}
 
     def _whole_rounds(self, schedules: Schedules, rounds: Rounds) -> Iterator[dict[int, int]]:
         """Yield the time of each of the least frequent jobs in the next rounds, except where one rests."""

@@ -47,9 +47,17 @@ def edit(family, name, hour):
         ([("a", 11)], 3, [True]),
         ([("a", 21)], 21, [False]),
         ([("b", 11), ("b", 22), ("b", 18)], 2, [False, True, True]),
+        ([("b", 11), ("b", 20), ("b", 2), ("b", 9)], 2, [False, False, True, False]),
         ([("b", 11), ("b", "*"), ("b", 11)], 2, [False, False, False]),
     ],
-    ids=["later", "past the other", "before midnight", "close to the next round and back", "hourly and back"],
+    ids=[
+        "later",
+        "past the other",
+        "before midnight",
+        "close to the next round and back",
+        "into the next round",
+        "hourly and back",
+    ],
 )
 def test_a_moved_parent_stays_in_its_round(edits, first, warnings):
     for added_hour in range(0, 24, 4):
@@ -78,6 +86,24 @@ def test_a_waiting_result_starts_the_child_although_the_new_time_of_its_parent_h
     family.edit("a", moved)
     family.play(wall_us(start))
     assert [tick for tick, _ in family.starts] == [wall_us(start)]
+
+
+def test_a_parent_that_passes_the_round_before_leaves_the_order_of_the_others():
+    family = family_at((10, 12, 4), added_hour=8)
+    assert edit(family, "a", 1)
+    assert rounds(family).describe() == "Runs after c (04:00), with b of 12:00 the day before and a of 01:00 that day"
+
+
+@pytest.mark.expensive
+@pytest.mark.parametrize("seed", range(10))
+def test_undoing_an_edit_restores_the_pairing_unless_one_of_the_two_edits_warns(seed):
+    rng = random.Random(seed)
+    hours = dict(zip("abc", rng.sample(range(24), rng.randint(2, 3)), strict=False))
+    family = family_at(hours.values(), rng.randrange(24))
+    for _ in range(15):
+        name, pairing = rng.choice(sorted(hours)), rounds(family).describe()
+        warnings = [edit(family, name, rng.randrange(24)), edit(family, name, hours[name])]
+        assert rounds(family).describe() == pairing or any(warnings)
 
 
 def test_protocol_10_stores_no_boundary_and_warns_of_the_reversal():
@@ -117,9 +143,6 @@ class Plan:
     def is_close(self):
         return max(self.hours.values()) - min(self.hours.values()) < 6
 
-    def firsts(self):
-        return {name for name, hour in self.hours.items() if hour == min(self.hours.values())}
-
     def play(self, duration_us):
         from_us, until_us = self.family.now_us, self.family.now_us + duration_us
         for name, hour in self.hours.items():
@@ -136,9 +159,10 @@ class Plan:
         return (distance < 6 if crosses_midnight else distance <= 12) and max(hours) - min(hours) <= 18
 
     def move(self, name, hour):
-        was_close, firsts = self.is_close(), self.firsts()
+        leads = [(other - self.hours[name], other - hour) for other in self.hours.values()]
+        is_reordered = any(old * new < 0 and max(abs(old), abs(new)) >= 6 for old, new in leads)
+        is_reordered |= any(abs(old) == 12 and new == 0 for old, new in leads)  # which round is ambiguous
         self.hours[name] = hour
-        is_reordered = firsts.isdisjoint(self.firsts()) and not (was_close and self.is_close())
         assert edit(self.family, name, hour) == is_reordered
 
     def change(self, original):
