@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.core.leader.scheduling.pairing import Pairing
+from meshcron.core.parents import Parents
 from meshcron.formats.protocol import Change
 from tests.simulation.builds import release
 from tests.simulation.options import OPTIONS
@@ -22,13 +24,14 @@ from tests.simulation.outcomes.playing import play
 from tests.simulation.outcomes.record import Record
 from tests.simulation.outcomes.seeds import failure_of, report, violations
 from tests.simulation.outcomes.shrinking import shrunk
-from tests.simulation.outcomes.story import parse
+from tests.simulation.outcomes.story import Story, parse
 from tests.simulation.outcomes.typos import typos
 from tests.simulation.replay import replayed
 
 ROOT = Path(__file__).parents[2]
 
-STORED = sorted((Path(__file__).parent / "outcomes" / "stories").iterdir())
+STORIES = Path(__file__).parent / "outcomes" / "stories"
+STORED = sorted(STORIES.iterdir())
 
 SEEDS = 140
 QUICK_SEEDS = 4
@@ -230,3 +233,50 @@ def test_the_check_notices_the_shifted_rounds_of_the_old_protocol(monkeypatch, m
     assert violations(story) == []
     monkeypatch.setattr("tests.simulation.host.Agent", release(Change.SCHEDULED_ROUNDS - 1))
     assert "mixed" in {one.rule for one in violations(story)}
+
+
+def stored(name: str) -> Story:
+    return parse((STORIES / f"{name}.txt").read_text())
+
+
+def broken_rules(record: Record) -> set[tuple[str, str]]:
+    return {(one.rule, one.job) for one in judge(record).violations}
+
+
+# A manual run that counts for the next time
+
+
+@pytest.mark.parametrize(("suffix", "rule"), [("", "never"), ("-in-a-cluster", "dropped")], ids=["alone", "cluster"])
+def test_the_check_notices_a_manual_run_that_does_not_count_for_the_next_time(monkeypatch, suffix, rule):
+    monkeypatch.setattr(Parents, "_displaced_tick_us", lambda *_: None)
+    assert broken_rules(play(stored(f"manual-run-counts-for-the-next-time{suffix}"))) == {(rule, "child")}
+
+
+@pytest.mark.parametrize(("suffix", "rule"), [("", "date"), ("-in-a-cluster", "mixed")], ids=["alone", "cluster"])
+def test_the_check_notices_a_manual_run_that_does_not_complete_the_round_before(monkeypatch, suffix, rule):
+    possible_rounds = Pairing._possible_rounds
+    monkeypatch.setattr(Pairing, "_possible_rounds", lambda *arguments: possible_rounds(*arguments)[::-1])
+    assert (rule, "child") in broken_rules(play(stored(f"manual-run-completes-the-round-before{suffix}")))
+
+
+@pytest.mark.parametrize("suffix", ["", "-in-a-cluster"], ids=["alone", "cluster"])
+def test_a_manual_run_counts_for_the_next_time_only_with_forbid_and_without_jitter(suffix):
+    record = play(stored(f"manual-run-counts-for-the-next-time{suffix}"))
+    assert broken_rules(record) == set()
+    for change in ({"concurrency": "queue"}, {"jitter": 1}, {"standalone": True}):
+        requests = [
+            replace(one, options=one.options | change) if (one.action, one.job) == ("add", "a") else one
+            for one in record.requests
+        ]
+        assert ("mixed", "child") in broken_rules(replace(record, requests=requests)), change
+
+
+@pytest.mark.parametrize("machines", ["", "machine web role=web"], ids=["alone", "cluster"])
+def test_a_manual_run_that_ends_just_after_the_next_time_may_count_for_it_or_not(monkeypatch, machines):
+    jobs = "job a second=10 concurrency=forbid\njob b second=22\njob child parents=a,b"
+    story = parse(f"{machines}\n{jobs}\n23:58:55 slow a 15\n23:58:56 run a")
+    counted = play(story)
+    monkeypatch.setattr(Parents, "_displaced_tick_us", lambda *_: None)
+    not_counted = play(story)
+    assert len(processes(counted, "child")) == len(processes(not_counted, "child")) + 1
+    assert broken_rules(counted) == broken_rules(not_counted) == set()

@@ -188,6 +188,12 @@ EXCEPTIONS = {
         "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "
         "a lock.",
     ),
+    # A child combines a manual run with the results of a later round.
+    "manual run counts for the next time": Citation(
+        "job-rules.md",
+        "With `concurrency: forbid`, a manual run that is still running at its job's next time counts for that time, "
+        "unless it completes the round before. This does not apply to a job with jitter or `standalone`.",
+    ),
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
         "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from tests.simulation.outcomes.check.cluster.rules import judge_cluster
 from tests.simulation.outcomes.check.rules import judge_single
+from tests.simulation.outcomes.check.stand_ins import best_verdict
 from tests.simulation.outcomes.check.verdict import Verdict
 from tests.simulation.outcomes.record import Record
 
@@ -22,7 +23,7 @@ def judge(record: Record) -> Verdict:
             verdict.violate("date", one.job, one.at)
     if verdict.violations:
         return verdict
-    verdict = judge_cluster(record) if record.machines else judge_single(record)
+    verdict = best_verdict(judge_cluster if record.machines else judge_single, record)
     for request in record.requests:
         if request.status >= 500:
             verdict.violate("error", request.job, request.at)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from tests.simulation.outcomes.check.excuses import excuse_of, has_jitter_warning
 from tests.simulation.outcomes.check.reports import Reports
 from tests.simulation.outcomes.check.runs import Run
+from tests.simulation.outcomes.check.stand_ins import Assumption
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 from tests.simulation.outcomes.check.verdict import Verdict
 from tests.simulation.outcomes.check.work import Task, Work
@@ -15,8 +16,8 @@ from tests.simulation.outcomes.clock import rfc3339
 from tests.simulation.outcomes.record import Record, Status
 
 
-def judge_single(record: Record) -> Verdict:
-    check = _Check(Work(record))
+def judge_single(record: Record, assumption: Assumption) -> Verdict:
+    check = _Check(Work(record, assumption))
     check.run()
     return check.verdict
 

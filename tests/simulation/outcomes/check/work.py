@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from tests.simulation.outcomes.check.joins import Joins
 from tests.simulation.outcomes.check.runs import Run, runs_of
+from tests.simulation.outcomes.check.stand_ins import Assumption
 from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.clock import PERIOD, PERIODS
 from tests.simulation.outcomes.record import Record
@@ -38,8 +39,8 @@ class Task:
 class Work:
     """The expected and the actual runs of a record."""
 
-    def __init__(self, record: Record) -> None:
-        self.record = record
+    def __init__(self, record: Record, assumption: Assumption) -> None:
+        self.record, self._assumption = record, assumption
         self.timeline = Timeline(record)
         self.runs = runs_of(record, self.timeline)
         self.tasks = sorted((one for job in self.timeline.jobs for one in self._tasks(job)), key=lambda one: one.due)
@@ -54,7 +55,7 @@ class Work:
         return parents_of(self.timeline.options(job))
 
     def joins(self, job: str) -> Joins:
-        return Joins(job, self.timeline, self.runs)
+        return Joins(job, self.timeline, self.runs, self._assumption)
 
     def limits_overlap(self, job: str) -> bool:
         return self.timeline.options(job).get("concurrency", "allow") != "allow"

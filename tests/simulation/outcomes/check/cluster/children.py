@@ -8,9 +8,11 @@ from math import inf
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.results import Result, Trigger
+from tests.simulation.outcomes.check.cluster.spans import surrounded
 from tests.simulation.outcomes.check.cluster.tasks import Task, by_run, is_child, logical_time
 from tests.simulation.outcomes.check.rounds import Rounds
-from tests.simulation.outcomes.check.timeline import SLACK, Span, touches_any
+from tests.simulation.outcomes.check.stand_ins import Assumption, next_forbidden_time
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 from tests.simulation.outcomes.check.verdict import Verdict
 from tests.simulation.outcomes.record import Process, Record, first_name
 
@@ -21,12 +23,15 @@ WANTED = {"success": {"success"}, "failure": {"failure"}, "always": {"success", 
 
 
 class Children:
-    def __init__(self, job: Job, parents: list[Task], fleet: Fleet, record: Record, verdict: Verdict) -> None:
+    def __init__(
+        self, job: Job, parents: list[Task], fleet: Fleet, record: Record, verdict: Verdict, assumption: Assumption
+    ) -> None:
         """`parents` are the tasks of the job's parents."""
         self._job, self._fleet, self._ended, self._verdict = job, fleet, record.ended, verdict
         self._results = [Result(task, [one for one in parents if one.job is task.job], fleet) for task in parents]
         self._runs = by_run([one for one in record.processes if one.job == job.name and is_child(one)])
         self._wanted = WANTED[job.options.get("when", "success")]
+        self._assumption = assumption
 
     def tasks(self) -> Iterator[Task]:
         if len(self._job.parents) > 1:
@@ -100,8 +105,12 @@ class Children:
     def _rounds(self, rounds: Rounds) -> Iterator[Task]:
         """Each round is judged by itself, because nothing that happens in one may affect another."""
         started = [run for run in self._runs if rounds.valid.start <= run[0].at < rounds.valid.end]
-        for begin in sorted({rounds.begin_of(one.time) for one in self._results}):
-            results = [one for one in self._results if rounds.begin_of(one.time) == begin]
+        begins = {
+            one: rounds.begin_of(_next_time(one) if self._is_stand_in(one, started, rounds) else one.time)
+            for one in self._results
+        }
+        for begin in sorted(set(begins.values())):
+            results = [one for one in self._results if begins[one] == begin]
             runs = [run for run in started if rounds.begin_of(logical_time(run[0])) == begin]
             self._check_round(results, runs)
             due = self._completion(results, rounds)
@@ -155,6 +164,57 @@ class Children:
         """Whether a result can have triggered the child by a time. A late result can have changed it since."""
         ends = [one.process.ended for one in result.task.attempts if one.process.ended < until]
         return any(result.possible(at) & self._wanted for at in (*ends, until))
+
+    # "manual run counts for the next time"
+
+    def _is_stand_in(self, result: Result, started: list[Run], rounds: Rounds) -> bool:
+        time, begin = _next_time(result), rounds.begin_of(result.time)
+        if time is None or rounds.begin_of(time) == begin:
+            return False
+        candidates = [one for one in self._results if _may_count(one, begin, rounds) and self._may_trigger(one)]
+        if result not in candidates or self._completes_own_round(result, candidates, rounds):
+            return False
+        processes = [Span(one.process.at, one.process.ended) for one in result.task.attempts]
+        is_running = result.task.kind == "manual" and not result.may_be_lost and surrounded(moment(time), processes)
+        runs = [run for run in started if rounds.begin_of(logical_time(run[0])) == begin]
+        if is_running and self._lacks_a_partner(result, candidates, runs):
+            return True
+        return self._assumption.is_stand_in(self._job.name, result.task.job.name, result.time)
+
+    def _may_trigger(self, result: Result) -> bool:
+        """Only a late result can change. Any other must be wanted in the end."""
+        return self._was_wanted(result, inf) if result.late_results() else bool(result.possible(inf) & self._wanted)
+
+    def _completes_own_round(self, result: Result, candidates: list[Result], rounds: Rounds) -> bool:
+        """Whether each other parent had certainly triggered the child in a round, and the result's own job had not."""
+        others = [one for one in candidates if one is not result]
+        if any(one.task.job is result.task.job for one in others):
+            return False
+        waiting = [one for one in others if _next_time(one) is None and one.latest_end() < result.earliest_end()]
+        return self._completion([*waiting, result], rounds) is not None
+
+    def _lacks_a_partner(self, result: Result, candidates: list[Result], runs: list[Run]) -> bool:
+        """Whether another parent never triggers the child in a round, apart from results that its `runs` had used."""
+        used = sum(run[0].at < result.earliest_end() for run in runs)
+        return any(
+            sum(1 + one.late_results() for one in own) <= used
+            for parent, own in self._by_parent(candidates).items()
+            if parent != result.task.job.name
+        )
+
+
+def _next_time(result: Result) -> int | None:
+    """Return the time for which a result is possibly a stand-in."""
+    task = result.task
+    time = next_forbidden_time(task.job.options, result.time)
+    if time is None or not task.is_by_request or task.job.has("jitter"):
+        return None
+    return time if time <= result.latest_end() + SLACK else None
+
+
+def _may_count(result: Result, begin: int, rounds: Rounds) -> bool:
+    """Whether a result possibly counts for a round."""
+    return any(time is not None and rounds.begin_of(time) == begin for time in (result.time, _next_time(result)))
 
 
 def _may_be_stray_ping(result: Result) -> bool:

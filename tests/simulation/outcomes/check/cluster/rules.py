@@ -14,19 +14,20 @@ from tests.simulation.outcomes.check.cluster.starts import Starts
 from tests.simulation.outcomes.check.cluster.streaks import check_streaks
 from tests.simulation.outcomes.check.cluster.tasks import Task, own_tasks
 from tests.simulation.outcomes.check.cluster.waits import Waits
+from tests.simulation.outcomes.check.stand_ins import Assumption
 from tests.simulation.outcomes.check.timeline import Timeline
 from tests.simulation.outcomes.check.verdict import Verdict
 from tests.simulation.outcomes.record import Record
 
 
-def judge_cluster(record: Record) -> Verdict:
+def judge_cluster(record: Record, assumption: Assumption) -> Verdict:
     verdict, timeline, fleet = Verdict(), Timeline(record), Fleet(record)
     jobs = [Job(name, record, timeline, fleet) for name in timeline.jobs]
     tasks: list[Task] = []
     for job in jobs:
         parents = [one for one in tasks if one.job.name in job.parents]
         tasks += own_tasks(job, fleet, [one for one in record.processes if one.job == job.name])
-        tasks += Children(job, parents, fleet, record, verdict).tasks() if job.parents else ()
+        tasks += Children(job, parents, fleet, record, verdict, assumption).tasks() if job.parents else ()
     waits = Waits(tasks, fleet)
     Starts(record, waits, verdict).check()
     check_overlaps(waits, verdict)
