@@ -11,6 +11,7 @@ import pytest
 
 from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.parents import Parents
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.protocol import Change
 from tests.simulation.builds import release
 from tests.simulation.options import OPTIONS
@@ -280,3 +281,25 @@ def test_a_manual_run_that_ends_just_after_the_next_time_may_count_for_it_or_not
     not_counted = play(story)
     assert len(processes(counted, "child")) == len(processes(not_counted, "child")) + 1
     assert broken_rules(counted) == broken_rules(not_counted) == set()
+
+
+# A manual run that waits for unheard machines
+
+UNHEARD = "manual-run-waits-for-an-unheard-machine"
+
+
+def test_the_check_notices_a_manual_run_that_waits_longer_than_3_seconds(monkeypatch):
+    monkeypatch.setattr("meshcron.core.leader.calls.HEARING_MAX_US", 4 * SECOND_US)
+    assert broken_rules(play(stored(UNHEARD))) == {("date", "child")}
+
+
+def test_a_manual_run_may_wait_only_just_after_a_restart_and_for_an_absent_machine():
+    record = play(stored(UNHEARD))
+    assert broken_rules(record) == set()
+
+    without_restart = [one for one in record.outages if one.kind != "off"]
+    without_election = [one for one in record.outages if one.kind != "without a leader"]
+    without_absence = [one for one in record.outages if one.kind != "asleep"]
+    earlier_restart = [replace(one, until=one.until - 10) if one.kind == "off" else one for one in record.outages]
+    for outages in (without_restart, without_election, without_absence, earlier_restart):
+        assert ("date", "child") in broken_rules(replace(record, outages=outages)), outages

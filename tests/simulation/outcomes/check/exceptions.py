@@ -129,6 +129,11 @@ EXCEPTIONS = {
         "job-rules.md", "**If a pause, a blackout or a calendar skips the only run, it is missed**, with an alert."
     ),
     # A run starts late, or gives way to a newer one.
+    "manual run waits for unheard machines": Citation(
+        "how-it-works.md",
+        "Just after the leader has restarted, a manual run waits up to 3 seconds for those of its machines that the "
+        "leader has not heard yet. Its logical time is the end of that wait.",
+    ),
     "retry waits for other machines": Citation(
         "job-rules.md",
         "Unless `concurrency` is `allow`, a retry waits until the job runs on no other machine, and a queued run can "

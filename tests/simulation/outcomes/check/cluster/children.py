@@ -50,7 +50,7 @@ class Children:
         found = [one for one in own if variables["MESHCRON_PARENT_RUN"] in one.task.runs]
         found += [one for one in own if one.task.job.is_monitor and 0 <= time - one.task.time <= SLACK]
         found += [one for one in own if not one.task.legs and time == one.task.time and one.possible(run[0].at)]
-        found += [one for one in own if not one.task.legs and one.task.is_by_request and time == one.task.time + 1]
+        found += [one for one in own if not one.task.legs and 0 < time - one.task.time <= one.task.leeway]
         return found[0] if found else None
 
     def _triggers(self, result: Result) -> list[Trigger]:
@@ -97,6 +97,7 @@ class Children:
         inherited = machines if self._job.has("on_parent") else None
         parent = result.task
         task = Task(self._job, parent.time, "child", due, inherited, is_by_request=parent.is_by_request)
+        task.request_wait = parent.request_wait
         task.is_after_stray_ping = parent.is_after_stray_ping or _may_be_stray_ping(result)
         return task
 

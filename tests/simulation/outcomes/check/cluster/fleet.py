@@ -47,6 +47,15 @@ class Fleet:
         away = self.away(machine)
         return [one for one in merged(self.unreachable(machine)) if touches_any(one, away)]
 
+    def may_be_unheard(self, machine: str, at: float) -> bool:
+        """Whether the leader can have just restarted at a time, and have heard nothing of another machine since."""
+        if not any(one.start <= at <= one.end for one in padded(self.away(machine), RECOVERY)):
+            return False
+        others = [one for one in self.names if one != machine]
+        restarts = [outage.end for one in others for outage in self.outages(one, "down", "off")]
+        elections = [outage.end for outage in self.outages("", "without a leader")]
+        return any(restart <= election <= at <= restart + DETECTION for restart in restarts for election in elections)
+
     def decided(self, at: float) -> float:
         """Return by when the cluster has acted on an event."""
         return end_of_wait(at, self.leaderless)

@@ -30,7 +30,7 @@ class Result:
         """`siblings` are all tasks of its job."""
         self.task, self._job, self._siblings, self._fleet = task, task.job, siblings, fleet
         self.time = logical_time(task.attempts[0].process) if task.attempts else task.time
-        """Its logical time. That of a manual run can be a second after the request."""
+        """Its logical time. That of a manual run can be later than the request, by the task's `leeway`."""
         self.absent = self._absent()
         """The machines that can have been part of the task, and have started nothing."""
         self._missing = [one for one in self.absent if not self._is_left_out(one)]

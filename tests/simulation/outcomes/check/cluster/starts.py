@@ -59,7 +59,7 @@ class Starts:
         time = logical_time(process)
         found = process.variables["MESHCRON_LOGICAL_TIME"], process.variables["MESHCRON_LOGICAL_DATE"]
         is_after_ping = task.is_after_stray_ping or (not task.is_required and task.kind == "child")
-        leeway = SLACK if is_after_ping else task.is_by_request  # a request takes a moment
+        leeway = SLACK if is_after_ping else task.leeway
         if found != (rfc3339(time), rfc3339(time)[:10]) or not 0 <= time - task.time <= leeway:
             self._violate("date", task)
 

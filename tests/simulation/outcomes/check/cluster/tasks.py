@@ -12,8 +12,11 @@ from tests.simulation.outcomes.check.cluster.legs import Attempt, Leg, legs_of
 from tests.simulation.outcomes.check.cluster.spans import surrounded
 from tests.simulation.outcomes.check.timeline import Span, moment
 from tests.simulation.outcomes.clock import from_rfc3339
-from tests.simulation.outcomes.record import Process
+from tests.simulation.outcomes.record import Process, Request
 from tests.simulation.outcomes.story import scheduled_times
+
+UNHEARD_WAIT = 3
+"""The seconds of the exception "manual run waits for unheard machines"."""
 
 
 @dataclass(eq=False)
@@ -33,6 +36,8 @@ class Task:
     """False if the record does not show whether a parent has triggered it."""
     is_by_request: bool = False
     """Whether a request has started the first run of its chain."""
+    request_wait: int = 0
+    """The seconds for which that request can have waited. The logical time of the chain is that much later."""
     is_after_stray_ping: bool = False
     """Whether its chain began with a ping that was possibly not expected. It then has the time of that ping."""
     done: list[str] = field(default_factory=list)
@@ -45,6 +50,11 @@ class Task:
     def count(self) -> int:
         """On how many machines it runs; 0 = on each of them."""
         return self.job.count if self.machines is None else 0
+
+    @property
+    def leeway(self) -> int:
+        """By how many seconds the logical time of its processes can be later than `time`. A request takes a moment."""
+        return max(1, self.request_wait) if self.is_by_request else 0
 
     @property
     def is_local(self) -> bool:
@@ -97,13 +107,19 @@ def is_child(process: Process) -> bool:
     return "MESHCRON_PARENT_RUN" in process.variables
 
 
+def _wait_of(request: Request, job: Job, fleet: Fleet) -> int:
+    """Return for how long a manual run can have waited: "manual run waits for unheard machines"."""
+    selected = [] if request.target else [one for one in fleet.names if job.may_match(one, moment(request.at))]
+    return UNHEARD_WAIT if any(fleet.may_be_unheard(one, request.at) for one in selected) else 0
+
+
 def own_tasks(job: Job, fleet: Fleet, processes: list[Process]) -> Iterator[Task]:
     """A standalone job has a scheduled run on each machine."""
     requests = job.requests("run")
     for one in requests:
-        task = Task(
-            job, int(one.at // 1), "manual", moment(one.at), [one.target] if one.target else None, is_by_request=True
-        )
+        wait, machines = _wait_of(one, job, fleet), [one.target] if one.target else None
+        due = Span(one.at, one.at + wait)
+        task = Task(job, int(one.at // 1), "manual", due, machines, is_by_request=True, request_wait=wait)
         task.runs.add(one.run)
         yield task.add(fleet, [process for process in processes if process.run == one.run])
     scheduled = [one for one in processes if not is_child(one) and all(one.run != request.run for request in requests)]
