@@ -303,3 +303,34 @@ def test_a_manual_run_may_wait_only_just_after_a_restart_and_for_an_absent_machi
     earlier_restart = [replace(one, until=one.until - 10) if one.kind == "off" else one for one in record.outages]
     for outages in (without_restart, without_election, without_absence, earlier_restart):
         assert ("date", "child") in broken_rules(replace(record, outages=outages)), outages
+
+
+# A lost run whose rerun waits for a condition
+
+LOST_PARENT = """
+machine server role=db
+machine nas role=web
+job a at=23:58:10 on=nas on_lost=rerun lasts=20 needs=server
+job child parents=a on=server
+"""
+
+
+@pytest.mark.parametrize(
+    "steps",
+    ["23:58:15 partition 13 nas", "23:58:15 partition 50 nas\n23:58:20 pause a 80", "23:58:15 partition 25 nas"],
+    ids=["no rerun", "rerun is cancelled", "run recovers"],
+)
+def test_the_check_notices_an_omitted_child_of_a_late_success(steps):
+    record = play(parse(LOST_PARENT + steps))
+    assert broken_rules(record) == set()
+    [child] = processes(record, "child")
+    assert broken_rules(with_process(record, child)) == {("dropped", "child")}
+
+
+@pytest.mark.parametrize("name", ["rerun-is-given-up-before-a-late-success", "rerun-is-given-up-after-a-late-success"])
+def test_an_omitted_child_is_excused_only_by_the_alert_of_the_rerun_that_was_given_up(name):
+    record = play(stored(name))
+    assert broken_rules(record) == set()
+    lost_run = processes(record, "a")[0].run
+    others = [one for one in record.notifications if one.run != lost_run]
+    assert {job for _, job in broken_rules(replace(record, notifications=others))} == {"child"}

@@ -182,7 +182,7 @@ EXCEPTIONS = {
     ),
     "rerun waits for a condition": Citation(
         "known-limits.md",
-        "A lost run reports a success while its rerun waits for a condition | "
+        "A lost run reports a success after its rerun has begun to wait for a condition | "
         "The rerun is not cancelled. If it is given up, the run fails, with an alert",
     ),
     "reboot beside a sleeping run": Citation(

@@ -37,7 +37,8 @@ class Job:
         self.excluded = [*timeline.blackouts(name), *([CALENDARS[options["skip"]]] if "skip" in options else [])]
         """Its blackouts and calendar days."""
         self.checks = [one for one in record.checks if one.job == name]
-        self.pause_notices = [one for one in record.notifications if one.job == name and one.has_paused]
+        self.notices = [one for one in record.notifications if one.job == name]
+        self.pause_notices = [one for one in self.notices if one.has_paused]
         self.paused = [*self._own_pauses(is_certain=True), *timeline.paused("")]
         self.possibly_paused = [*self._own_pauses(is_certain=False), *timeline.paused("")]
 

@@ -94,10 +94,19 @@ class Result:
     def _has_second_result(self, leg: Leg) -> bool:
         """Whether a lost leg can have timed out in a reboot, or can have a rerun that waits for another machine.
 
-        With conditions, its own machine is enough ("rerun waits for a condition").
+        A rerun that waits for a condition is a second result only if it was given up ("rerun waits for a condition").
         """
         has_choice = self.task.count and len(self.task.candidates(self._fleet, Span(-inf, inf))) > 1
-        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and (has_choice or self._job.has_conditions))
+        is_given_up = self._job.has_conditions and self._has_failed_with_an_alert()
+        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and (has_choice or is_given_up))
+
+    def _has_failed_with_an_alert(self) -> bool:
+        """A lost run causes no alert while its rerun waits. So an alert shows that the rerun was given up.
+
+        A recovery of the same run shows that its late success has counted after all.
+        """
+        events = [one.event for one in self._job.notices if one.run in self.task.runs and one.status != "overdue"]
+        return bool(events) and events[-1] in ("failure", "missed")
 
     def _is_stale(self, reported: float) -> bool:
         task = self.task
