@@ -107,13 +107,15 @@ class Joins:
         return waiting == set(self._parents) - {run.job}
 
     def _lacks_a_partner(self, run: Run, successes: list[Run], rounds: Rounds) -> bool:
-        """Whether another parent never succeeds in the round of a run, apart from successes that the child had used."""
+        """Whether another parent never succeeds in the round of a run, apart from partners of earlier runs."""
         begin = rounds.begin_of(run.time)
         candidates = self._candidates(begin, successes, rounds)
         used = sum(
             rounds.begin_of(one.time) == begin and successes[0].ended <= one.began < run.ended
             for one in self._child_runs
         )
+        if any(one.job == run.job and one.ended < run.began and self._next_time(one) is None for one in candidates):
+            used = max(used, 1)  # the round already has a success of this job, even if it still waits for another
         others = set(self._parents) - {run.job}
         return any(sum(one.job == parent for one in candidates) <= used for parent in others)
 

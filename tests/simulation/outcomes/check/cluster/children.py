@@ -195,8 +195,11 @@ class Children:
         return self._completion([*waiting, result], rounds) is not None
 
     def _lacks_a_partner(self, result: Result, candidates: list[Result], runs: list[Run]) -> bool:
-        """Whether another parent never triggers the child in a round, apart from results that its `runs` had used."""
+        """Whether another parent never triggers the child in a round, apart from results that go with earlier ones."""
         used = sum(run[0].at < result.earliest_end() for run in runs)
+        earlier = [one for one in candidates if one.task.job is result.task.job and one.time < result.time]
+        if any(self._triggers(one) and _next_time(one) is None for one in earlier):
+            used = max(used, 1)  # the round already has a result of this job, even if it still waits for another
         return any(
             sum(1 + one.late_results() for one in own) <= used
             for parent, own in self._by_parent(candidates).items()

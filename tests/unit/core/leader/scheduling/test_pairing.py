@@ -191,6 +191,18 @@ def test_a_manual_run_that_completes_the_round_before_does_not_count_again():
     assert desk.times("child") == [65, 140]
 
 
+def test_a_round_that_has_its_own_result_does_not_use_up_the_manual_run_of_the_next():
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", concurrency="forbid")
+    desk.finish("a", at=11)
+    desk.advance_to(65)
+    desk.ask(commands.RunJob("a", {}))
+    desk.finish("a", at=75)
+    desk.finish("b", at=77)
+    desk.succeed_until(85)
+    assert desk.times("child") == [20, 80]
+
+
 @pytest.mark.parametrize(("end", "concurrency"), [(66, "forbid"), (75, "allow"), (75, "queue")])
 def test_a_manual_run_that_displaces_no_time_does_not_stand_in_for_its_failure(end, concurrency):
     desk = with_manual_run_from_65_to(end, concurrency=concurrency)
