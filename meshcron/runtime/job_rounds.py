@@ -10,8 +10,9 @@ from meshcron.core.schedule.rounds import SAMPLE_TICKS
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.core.schedule.words import joined
 from meshcron.domain.constants import DAY_US, SECOND_US
-from meshcron.domain.run_variables import Run, as_of_us, logical_us
-from meshcron.formats.pending import ParentRun
+from meshcron.domain.model import Execution
+from meshcron.domain.run_variables import as_of_us, logical_us
+from meshcron.formats.pending import ParentRun, WaitingRun
 
 
 class JobRounds(ParentOrder):
@@ -21,7 +22,7 @@ class JobRounds(ParentOrder):
         """Return the logical times of the round of a parent's run. None: that parent has no run for each round."""
         return self.rounds.at(logical_us) if self.rounds.slowest and parent not in self.frequent else None
 
-    def time_us(self, parent: int, run: Run) -> int:
+    def time_us(self, parent: int, run: Execution | WaitingRun) -> int:
         """Return the time that decides the round of a run of a parent, or of the job after that parent."""
         if not as_of_us(run.env):
             return logical_us(run)
