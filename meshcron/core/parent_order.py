@@ -18,11 +18,9 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.parents import Parents, plain_schedule
 from meshcron.core.schedule.rounds import SAMPLE_TICKS, Rounds, moved_tick_us, rounds_of, shortest_interval_us
 from meshcron.core.schedule.schedule import Schedule
+from meshcron.domain.children import KEPT_ORDERS_MAX
 from meshcron.domain.model import Job
 from meshcron.formats.protocol import Change
-
-CHILDREN_MAX = 1000
-"""For how many children an edit keeps the order, because its entry must fit into a message."""
 
 Schedules = Mapping[int, Schedule]
 """The schedules that give the parents of a job their times, by the uid of the job that has each."""
@@ -33,7 +31,7 @@ def moved_boundaries(state: State, old: Job, new: Job, wall_us: int) -> tuple[tu
     if not is_rescheduled_parent(state, old, new):
         return ()
     boundaries = []
-    for child in paired_descendants(state, new.name):
+    for child in islice(paired_descendants(state, new.name), KEPT_ORDERS_MAX):
         boundary_us = ParentOrder(state, child, wall_us).new_boundary_us(old, new)
         if boundary_us:
             boundaries.append((child.uid, boundary_us))
@@ -50,8 +48,7 @@ def is_rescheduled_parent(state: State, old: Job, new: Job) -> bool:
 
 def paired_descendants(state: State, name: str) -> Iterator[JobState]:
     """Return the enabled jobs with several parents whose rounds depend on the schedule of a job, nearest first."""
-    paired = (child for child in _followers(state, name) if child.job.has_several_parents and not child.job.disabled)
-    return islice(paired, CHILDREN_MAX)
+    return (child for child in _followers(state, name) if child.job.has_several_parents and not child.job.disabled)
 
 
 def _followers(state: State, name: str) -> Iterator[JobState]:

@@ -45,7 +45,7 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
         found += timing.of_edit(service, replace(view.job, jitter=jitter, disabled="enabled" in page.query), view.job)
     if "rescheduled" in page.query:
         reordered = (page.query.text("reordered") or "").split(",")[:WARNED_MAX]
-        found += parent_edits.changed_order([child for child in reordered if service.catalog.named(child)])
+        found += parent_edits.order_warnings(service, name, list(filter(service.catalog.named, reordered)))
         found += parent_edits.pairings(service, name)
     return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from meshcron.domain.children import KEPT_ORDERS_MAX
 from meshcron.domain.model import Job
 from meshcron.domain.reasons import shortlist
 from meshcron.service.advice.remedies import Advice
@@ -15,19 +16,25 @@ CHILDREN_SHOWN_MAX = 10
 
 
 def reordered_children(service: Service, old: Job, new: Job) -> list[str]:
-    """The descendants whose rounds begin with another parent after an edit. The edit need not be stored yet."""
-    if not service.schedules.is_rescheduled_parent(old, new):
-        return []
-    return [name for name, rounds in service.schedules.descendant_rounds(new.name) if rounds.is_reordered(old, new)]
+    """The descendants in whose rounds two parents change places by an edit. The edit need not be stored yet."""
+    descendants = islice(service.schedules.descendant_rounds(new.name), KEPT_ORDERS_MAX)
+    return [child for child, rounds in descendants if rounds.is_reordered(old, new)]
 
 
-def changed_order(children: Sequence[str]) -> list[Advice]:
-    """The warning about the result of `reordered_children`."""
-    if not children:
-        return []
-    names = shortlist([f'"{name}"' for name in children], CHILDREN_SHOWN_MAX)
-    text = f"the new schedule changes the order of the parents of {names}, which can lose one run"
-    return [Advice("schedule", text, (f"meshcron show {shlex.quote(children[0])}",))]
+def order_warnings(service: Service, name: str, reordered: Sequence[str]) -> Iterator[Advice]:
+    """The warnings about the new schedule of a parent. `reordered` is the result of `reordered_children`."""
+    if reordered:
+        names = shortlist([f'"{child}"' for child in reordered], CHILDREN_SHOWN_MAX)
+        text = f"the new schedule changes the order of the parents of {names}, which can lose one run"
+        yield Advice("schedule", text, (f"meshcron show {shlex.quote(reordered[0])}",))
+
+    beyond_limit = islice(service.schedules.descendant_rounds(name), KEPT_ORDERS_MAX, None)
+    if first := next((child for child, _ in beyond_limit), None):
+        text = (
+            f"the order of the parents is kept for only {KEPT_ORDERS_MAX} of the jobs that follow this one. "
+            f'It may have changed for the others, such as "{first}"'
+        )
+        yield Advice("schedule", text, (f"meshcron show {shlex.quote(first)}",))
 
 
 def pairings(service: Service, name: str) -> list[Advice]:

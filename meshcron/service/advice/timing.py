@@ -26,7 +26,9 @@ SCRIPT_KEYS = ("command", "executor_config", "env", "payload", "only_if", "pipe_
 def of_edit(service: Service, old: Job, new: Job) -> list[Advice]:
     """The warnings that depend on the previous definition. The edit need not be stored yet."""
     warnings = list(_changed_delay(service, old, new))
-    warnings += parent_edits.changed_order(parent_edits.reordered_children(service, old, new))
+    if service.schedules.is_rescheduled_parent(old, new):
+        reordered = parent_edits.reordered_children(service, old, new)
+        warnings += parent_edits.order_warnings(service, new.name, reordered)
     if old.disabled:
         warnings += passed_time(service, new)
     return warnings

@@ -107,6 +107,15 @@ def test_moving_a_parent_warns_only_if_it_changes_the_order(agent, way):
         assert "form-report: Runs after form-dump" in close_to_the_next
 
 
+def test_moving_a_parent_warns_if_it_has_too_many_children_to_keep_their_order(agent):
+    sync = with_child(agent, "many")
+    child = {"command": "true", "parent_jobs": ["many-dump", "many-sync"]}
+    agent.call("POST", "/v1/apply", {"jobs": [child | {"name": f"many-{number}"} for number in range(99)]})
+    assert edited(agent, "patch", sync, {"schedule": "11 * * * *"}) == "None"
+    agent.call("POST", "/v1/jobs", child | {"name": "many-last"})
+    assert 'for the others, such as "many-last"' in edited(agent, "patch", sync, {"schedule": "12 * * * *"})
+
+
 def test_set_states_the_pairing_of_the_children_after_each_change_of_a_schedule(agent, cli):
     with_child(agent, "set")
     assert "set-report: Runs after set-sync" in cli("set", "set-sync", "--schedule", "12 * * * *").stderr
