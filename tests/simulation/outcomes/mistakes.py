@@ -18,7 +18,7 @@ MISTAKES = {
         "leader/placement/intents.py", "{node_id, *self._state.machines_of(run_id)}", "{node_id}"
     ),
     "a retry runs on all machines": Mistake(
-        "leader/placement/intents.py", "attempt > 1 and not named and not state.job.container", "False"
+        "leader/placement/intents.py", "attempt > 1 and not state.job.container", "False"
     ),
     "a sleeping machine is skipped instead of woken": Mistake(
         "leader/placement/intents.py", "if state.job.wake:  # an offline machine gets", "if False:  #"
@@ -42,9 +42,7 @@ MISTAKES = {
     "a monitor has no grace period": Mistake(
         "leader/scheduling/monitors.py", "elif tick <= overdue_us:", "elif tick <= wall_us:"
     ),
-    "an edit moves the cursor back": Mistake(
-        "leader/proposals.py", "max(wall_us, old.cursor_wall_us) if old else wall_us", "wall_us"
-    ),
+    "an edit moves the cursor back": Mistake("leader/proposals.py", "max(wall_us, old.cursor_wall_us)", "wall_us"),
     "the last retry is dropped": Mistake(
         "catalog/outcomes.py", "final.attempt <= job.retries", "final.attempt < job.retries"
     ),
@@ -74,7 +72,7 @@ MISTAKES = {
     ),
     "keep_going is ignored": Mistake("catalog/waiting/rollouts.py", " or job.keep_going", ""),
     "a failed check passes": Mistake(
-        "catalog/waiting/checks.py", 'item.kind == "ended" and item.success,', 'item.kind == "ended",'
+        "catalog/waiting/checks.py", 'item.kind == "ended" and item.success', 'item.kind == "ended"'
     ),
     "a success hides the failure of another machine": Mistake(
         "catalog/health/outcomes.py", "if is_elsewhere and (is_open or one.run_id == final.run_id):", "if False:"
