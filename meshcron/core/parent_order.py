@@ -10,8 +10,9 @@ boundary out of that parent's way. *Close* parents ignore the boundary, but may 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice, permutations
+from typing import NamedTuple
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
@@ -22,8 +23,14 @@ from meshcron.domain.children import KEPT_ORDERS_MAX
 from meshcron.domain.model import Job
 from meshcron.formats.protocol import Change
 
+SCHEDULES_MAX = 10
+"""The order is kept among this many scheduled ancestors. With more, an edit of all would block the leader too long."""
+
 Schedules = Mapping[int, Schedule]
 """The schedules that give the parents of a job their times, by the uid of the job that has each."""
+
+Edits = Sequence[tuple[Job, Job]]
+"""The old and the new definition of each edited job."""
 
 
 def moved_boundaries(state: State, old: Job, new: Job, wall_us: int) -> tuple[tuple[int, int], ...]:
@@ -67,26 +74,68 @@ def _has_recurring_schedule(job: JobState) -> bool:
     return shortest_interval_us(plain_schedule(job.job, job.created_wall_us)) > 0
 
 
+class _Order(NamedTuple):
+    """All that decides the rounds of a job."""
+
+    schedules: Schedules
+    boundary_us: int
+    is_kept: bool
+    """Whether an edit has stored the boundary. It then shows the order of close parents too."""
+
+    @property
+    def rounds(self) -> Rounds:
+        return rounds_of(frozenset(self.schedules.values()), self.boundary_us)
+
+
 class ParentOrder(Parents):
-    """What the edit of an ancestor from `old` to `new` does to the rounds of one job. It need not be stored yet."""
+    """What edits of its ancestors do to the rounds of one job. The edits need not be stored yet."""
 
     def new_boundary_us(self, old: Job, new: Job) -> int:
         """Return a boundary that keeps the moved parent in its round; 0 = the present boundary stays."""
-        before, after = self._schedules_with(old), self._schedules_with(new)
+        before = self._before([(old, new)])
+        return self._new_boundary_us(before, self._with_job(before, new))
+
+    def is_reordered(self, edits: Edits) -> bool:
+        """Whether a parent no longer runs before another in their round, once all edits are stored in this order.
+
+        Two that are close before and after do not count: 02:00 and 02:30 go together in either order.
+        """
+        before = after = self._before(edits)
+        for _, new in edits:
+            edited = self._with_job(after, new)
+            boundary_us = self._new_boundary_us(after, edited)
+            after = _Order(edited.schedules, boundary_us, is_kept=True) if boundary_us else edited
+
+        old_rounds, new_rounds = before.rounds, after.rounds
+        old_ticks = next(self._whole_rounds(before.schedules, old_rounds), {})
+        new_ticks = next(self._whole_rounds(after.schedules, new_rounds), {})
+        for first, second in permutations(old_ticks.keys() & new_ticks.keys(), 2):
+            old_lead_us = old_ticks[second] - old_ticks[first]
+            new_lag_us = new_ticks[first] - new_ticks[second]
+            is_reversed = old_lead_us > 0 and new_lag_us >= 0  # equal times can be the first half of an exchange
+            is_distant = 4 * old_lead_us >= old_rounds.interval_us or 4 * new_lag_us >= new_rounds.interval_us
+            if is_reversed and is_distant:
+                return True
+        return False
+
+    def _new_boundary_us(self, before: _Order, after: _Order) -> int:
+        """Return the boundary for `after`, which still has that of `before`; 0 = it stays."""
         if self._state.protocol < Change.KEPT_ORDER or before == after:
             return 0
+        if len(before.schedules) > SCHEDULES_MAX:
+            return 0
 
-        old_rounds, new_rounds = _rounds(before, self.boundary_us), _rounds(after, self.boundary_us)
-        if _slow_schedules(before, old_rounds).keys() != _slow_schedules(after, new_rounds).keys():
+        old_rounds, new_rounds = before.rounds, after.rounds
+        if _slow_schedules(before.schedules, old_rounds).keys() != _slow_schedules(after.schedules, new_rounds).keys():
             return 0  # for example, a daily parent becomes hourly. That is no move
 
-        old_begin_us, new_begin_us = self._moved_round(before, after, old_rounds)
+        old_begin_us, new_begin_us = self._moved_round(before, after)
         if not new_begin_us:
             return 0
 
         # Close parents also need the right boundary. If 18:00 moves to 22:00, it goes with the next 02:00 from then on,
         # because the two are close. Undoing that edit must restore the order.
-        by_boundary = new_rounds.ordered(self.boundary_us)
+        by_boundary = new_rounds.ordered(after.boundary_us)
         if all(rounds.at(new_begin_us).start == new_begin_us for rounds in (new_rounds, by_boundary)):
             return 0
 
@@ -97,41 +146,20 @@ class ParentOrder(Parents):
         gap_start_us = max(schedule.latest_before(gap_end_us - 1, 0) or 0 for schedule in schedules)
         return (gap_start_us + gap_end_us) // 2
 
-    def is_reordered(self, old: Job, new: Job) -> bool:
-        """Whether the edit reverses the order of two parents in their round.
-
-        Two that are close before and after it do not count: 02:00 and 02:30 go together in either order.
-        """
-        before, after = self._schedules_with(old), self._schedules_with(new)
-        old_rounds = _rounds(before, self.boundary_us)
-        new_rounds = _rounds(after, self.new_boundary_us(old, new) or self.boundary_us)
-        old_ticks = next(self._whole_rounds(before, old_rounds), {})
-        new_ticks = next(self._whole_rounds(after, new_rounds), {})
-
-        for first, second in permutations(old_ticks.keys() & new_ticks.keys(), 2):
-            old_lead_us = old_ticks[second] - old_ticks[first]
-            new_lag_us = new_ticks[first] - new_ticks[second]
-            # If 02:00 and 20:00 get the same time, one of them has moved into another round.
-            has_joined = new_lag_us == 0 and 2 * old_lead_us >= old_rounds.interval_us
-            is_reversed = has_joined or (old_lead_us > 0 and new_lag_us > 0)
-            is_distant = 4 * old_lead_us >= old_rounds.interval_us or 4 * new_lag_us >= new_rounds.interval_us
-            if is_reversed and is_distant:
-                return True
-        return False
-
-    def _moved_round(self, before: Schedules, after: Schedules, old_rounds: Rounds) -> tuple[int, int]:
+    def _moved_round(self, before: _Order, after: _Order) -> tuple[int, int]:
         """Return when one of the next rounds begins, and when it begins after the edit if it keeps its runs.
 
         Both are 0 if the move is too far for that.
         """
-        if self.join.boundary_wall_us:
-            old_rounds = old_rounds.ordered(self.boundary_us)  # the order that earlier edits have kept, also if close
-        interval_us = old_rounds.interval_us
-        for ticks in self._whole_rounds(before, old_rounds):
-            moved = [moved_tick_us(before[uid], after[uid], tick, interval_us) for uid, tick in ticks.items()]
+        rounds = before.rounds.ordered(before.boundary_us) if before.is_kept else before.rounds
+        for ticks in self._whole_rounds(before.schedules, rounds):
+            moved = [
+                moved_tick_us(before.schedules[uid], after.schedules[uid], tick, rounds.interval_us)
+                for uid, tick in ticks.items()
+            ]
             if not all(moved):
                 continue
-            if max(moved) - min(moved) >= interval_us:
+            if max(moved) - min(moved) >= rounds.interval_us:
                 break  # it has passed a parent of the next or previous round. The others keep their order
             return min(ticks.values()), min(moved)
         return 0, 0
@@ -149,16 +177,19 @@ class ParentOrder(Parents):
             if max(ticks.values()) < round_.stop:
                 yield ticks
 
-    def _schedules_with(self, job: Job) -> Schedules:
-        """Return the schedules of the parents as they are if the edited job has this definition."""
+    def _before(self, edits: Edits) -> _Order:
+        """Return the order with the old definitions of the edited jobs."""
+        order = _Order(self._schedules, self.boundary_us, is_kept=bool(self.join.boundary_wall_us))
+        for old, _ in edits:
+            order = self._with_job(order, old)
+        return order
+
+    def _with_job(self, order: _Order, job: Job) -> _Order:
+        """Return an order with the schedule of this definition of a job, if the rounds depend on that job."""
         stored = self._state.named(job.name)
-        if stored is None or stored.uid not in self._schedules:
-            return self._schedules
-        return self._schedules | {stored.uid: plain_schedule(job, stored.created_wall_us)}
-
-
-def _rounds(schedules: Schedules, boundary_us: int) -> Rounds:
-    return rounds_of(frozenset(schedules.values()), boundary_us)
+        if stored is None or stored.uid not in order.schedules:
+            return order
+        return order._replace(schedules={**order.schedules, stored.uid: plain_schedule(job, stored.created_wall_us)})
 
 
 def _slow_schedules(schedules: Schedules, rounds: Rounds) -> Schedules:

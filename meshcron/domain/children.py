@@ -11,8 +11,8 @@ ParentResult = Literal["success", "failure", "any"]
 """The result of the parent's run that a forecast assumes."""
 
 KEPT_ORDERS_MAX = 100
-"""For how many descendants with several parents the edit of a schedule keeps the order of those parents. Each takes the
-leader about 1.5 ms, and all together must stay well below its lease of 600 ms."""
+"""For how many descendants with several parents the edit of a schedule keeps the order of those parents. With two
+parents, each takes the leader about 2 ms, and all together must stay well below its lease of 600 ms."""
 
 
 def can_start(when: str, after: ParentResult, *, disabled: bool) -> bool:

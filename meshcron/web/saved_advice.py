@@ -26,7 +26,7 @@ def parameters(service: Service, old: Job, job: Job) -> dict[str, str]:
     if timing.of_edit(service, old, job):
         query |= {"old_jitter": str(old.jitter), "enabled": "1" if old.disabled else ""}
     if service.schedules.is_rescheduled_parent(old, job):
-        reordered = parent_edits.reordered_children(service, old, job)[:WARNED_MAX]
+        reordered = parent_edits.ParentEdits(service, [(old, job)]).reordered_children(job.name)[:WARNED_MAX]
         query |= {"rescheduled": "1", "reordered": ",".join(reordered)}
     has_advice = query or job.container or _of_write(Review(service, hints=True), job)
     return {"saved": "1"} | query if has_advice else {}

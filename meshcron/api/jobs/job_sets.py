@@ -105,13 +105,14 @@ class ApplyHandler(Handler):
         checked = {job.name: job for job in changed if dry_run and not job.disabled}
         await review.list_containers(checked.values(), BRIEF_WAIT_SECONDS)
         await review.list_projects(checked.values())
+        parent_edits = jobs.parent_edits()
         async for change in paced(jobs.changes):
             job = jobs.job(change.name)
             found = review.of_write(job, {} if change.action == "same" else None, from_file=True)
             found += review.of_container(job) if job.name in checked else ()
             found += [Advice("", text) for text in paused_cluster(service)] if change.action == "create" else ()
             if change.action == "change" and (stored := service.catalog.named(job.name)):
-                found += other_source(job, source) + timing.of_edit(service, stored.job, job)
+                found += other_source(job, source) + timing.of_edit(service, stored.job, job, parent_edits)
             results.append(_change_json(change, job, found))
         return results
 

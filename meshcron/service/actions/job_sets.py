@@ -13,6 +13,7 @@ from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule
 from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
+from meshcron.service.advice.parent_edits import ParentEdits
 from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import with_source
 from meshcron.service.schema import forms
@@ -148,15 +149,28 @@ class JobSet:
         view = None if name in self._names else self._service.find_job(name)  # another request brings its new parents
         return view.job.parent_jobs if view else ()
 
+    def parent_edits(self) -> ParentEdits:
+        """The changes that give a stored parent another schedule."""
+        catalog = self._service.catalog
+        stored = (catalog.named(change.name) for change in self.changes if change.action == "change")
+        return ParentEdits(self._service, ((old.job, self.job(old.job.name)) for old in stored if old))
+
     def changed(self) -> list[list[Wanted]]:
-        """The jobs to store, in groups. The parents of a job are in earlier groups."""
+        """The jobs to store, in groups. The parents of a job are in earlier groups.
+
+        A parent with a new schedule is alone in its group. The leader keeps it in its round by the stored schedules of
+        the other parents, so these must not change at the same time.
+        """
+        rescheduled = self.parent_edits().names
         left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
         above = {name: self._ancestors(name) for name in left}
         groups: list[list[Wanted]] = []
         while left:
             ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
             assert ready, "cycles were rejected earlier"
-            groups.append(ready)
+            groups += [[one] for one in ready if one.job.name in rescheduled]
+            if others := [one for one in ready if one.job.name not in rescheduled]:
+                groups.append(others)
             for one in ready:
                 del left[one.job.name]
         return groups

@@ -13,7 +13,7 @@ from meshcron.domain.pauses import time_words
 from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME
 from meshcron.domain.working_days import names_working_day
 from meshcron.formats.protocol import Change
-from meshcron.service.advice import parent_edits
+from meshcron.service.advice.parent_edits import ParentEdits
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.cluster_views import job_protocol
 from meshcron.service.service import Service
@@ -23,12 +23,13 @@ SCRIPT_KEYS = ("command", "executor_config", "env", "payload", "only_if", "pipe_
 """The fields in which a job can name a variable."""
 
 
-def of_edit(service: Service, old: Job, new: Job) -> list[Advice]:
-    """The warnings that depend on the previous definition. The edit need not be stored yet."""
+def of_edit(service: Service, old: Job, new: Job, together: ParentEdits | None = None) -> list[Advice]:
+    """The warnings that depend on the previous definition. The edit need not be stored yet.
+
+    `together` has all edits of the request, if there are several.
+    """
     warnings = list(_changed_delay(service, old, new))
-    if service.schedules.is_rescheduled_parent(old, new):
-        reordered = parent_edits.reordered_children(service, old, new)
-        warnings += parent_edits.order_warnings(service, new.name, reordered)
+    warnings += (together or ParentEdits(service, [(old, new)])).warnings(new.name)
     if old.disabled:
         warnings += passed_time(service, new)
     return warnings

@@ -103,8 +103,25 @@ def test_moving_a_parent_warns_only_if_it_changes_the_order(agent, way):
     close_to_the_next = edited(agent, way, sync, {"schedule": "50 * * * *"})
     assert warning in close_to_the_next
     if way == "form":
-        assert "form-report: Runs after form-sync" in later
-        assert "form-report: Runs after form-dump" in close_to_the_next
+        assert "runs after form-sync" in later
+        assert "runs after form-dump" in close_to_the_next
+
+
+@pytest.mark.parametrize(
+    ("minutes", "last", "warnings"),
+    [((55, 30), "sync", 0), ((25, 50), "sync", 0), ((20, 0), "dump", 1)],
+    ids=["apart", "both later", "exchanged"],
+)
+def test_apply_moves_two_parents_one_after_the_other_and_warns_of_their_final_order(agent, minutes, last, warnings):
+    prefix = f"both-{minutes[0]}"
+    sync = with_child(agent, prefix)
+    agent.call("PATCH", f"/v1/jobs/{prefix}-sync", {"schedule": "20 * * * *"})
+    dump = sync | {"name": f"{prefix}-dump"}
+    jobs = [job | {"schedule": f"{minute} * * * *"} for job, minute in zip((dump, sync), minutes, strict=True)]
+    for dry_run in (True, False):
+        changes = agent.call("POST", "/v1/apply", {"jobs": jobs, "dry_run": dry_run})["changes"]
+        assert sum("changes the order" in str(change) for change in changes) == warnings
+    assert f"Runs after {prefix}-{last}" in agent.call("GET", f"/v1/jobs/{prefix}-report")["pairing"]
 
 
 def test_moving_a_parent_warns_if_it_has_too_many_children_to_keep_their_order(agent):
@@ -118,5 +135,5 @@ def test_moving_a_parent_warns_if_it_has_too_many_children_to_keep_their_order(a
 
 def test_set_states_the_pairing_of_the_children_after_each_change_of_a_schedule(agent, cli):
     with_child(agent, "set")
-    assert "set-report: Runs after set-sync" in cli("set", "set-sync", "--schedule", "12 * * * *").stderr
+    assert '"set-report" runs after set-sync' in cli("set", "set-sync", "--schedule", "12 * * * *").stderr
     assert "set-report" not in cli("set", "set-sync", "--retries", "1").stderr

@@ -34,9 +34,9 @@ def rounds(family):
 def edit(family, name, hour):
     """Move a parent, and return whether the user is warned. A dry run gives the same answer as the write."""
     old = family.state.named(name).job
-    before = rounds(family).is_reordered(old, new := replace(old, schedule=daily(hour)))
+    before = rounds(family).is_reordered([(old, new := replace(old, schedule=daily(hour)))])
     family.edit(name, new.schedule)
-    assert rounds(family).is_reordered(old, new) == before
+    assert rounds(family).is_reordered([(old, new)]) == before
     return before
 
 
@@ -160,8 +160,7 @@ class Plan:
 
     def move(self, name, hour):
         leads = [(other - self.hours[name], other - hour) for other in self.hours.values()]
-        is_reordered = any(old * new < 0 and max(abs(old), abs(new)) >= 6 for old, new in leads)
-        is_reordered |= any(abs(old) == 12 and new == 0 for old, new in leads)  # which round is ambiguous
+        is_reordered = any(old and old * new <= 0 and max(abs(old), abs(new)) >= 6 for old, new in leads)
         self.hours[name] = hour
         assert edit(self.family, name, hour) == is_reordered
 
