@@ -118,7 +118,7 @@ def _stop_interning() -> None:
     Python 3.12.3 never frees an interned string, which leaks about 110 bytes a run. Python 3.11 frees it, but rebuilds
     its table of 2 MB every 25,000 runs, and the old table stays resident. Interning is only an optimization.
     """
-    sys.intern = str  # type: ignore[assignment]
+    sys.intern = str
 
 
 def _share(page: SharedPage, parts: Parts, config: Config) -> dict[str, str]:
