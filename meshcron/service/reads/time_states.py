@@ -227,28 +227,45 @@ def _children(
 
         records = _of_child(child, ended, first_success, time, of_round)
         if rounds and period:
-            # With parents at 23:00 and 00:00, a run with `--as-of` for Tuesday 00:00 has the date of Tuesday's first
-            # parent, but does the work of the night before.
-            requested = [record for record in records if as_of_us(record.env) and not parent_run_of(record)]
-            of_other_rounds = [record for record in requested if rounds.time_us(parent.view.uid, record) not in span]
-            records = [record for record in records if record not in of_other_rounds]
+            records = [record for record in records if not _is_for_other_round(record, rounds, parent, span)]
         if not records and child.view.created_wall_us > last_end_us:
             continue  # a child that was added on Tuesday was not due on Monday
 
-        # The child has no records, or only skips that its parents have caused.
-        has_not_run = all(record.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for record in records)
-        if rounds and period and has_not_run:
-            # The other parents are examined if the child was skipped because of a parent, if this parent's result still
-            # waits for theirs, or if this parent was run for a past time. Otherwise the child was never triggered.
-            parents_without_unused_result = rounds.missing(period.start)
-            is_waiting = parent.view.job.name not in parents_without_unused_result
-            is_repeated = any(as_of_us(execution.env) for execution in successes)
-            if records or is_waiting or is_repeated:
+        if rounds and period and _has_not_run(records):
+            if records or _awaits_other_parents(rounds, period, parent, successes):
                 records = _of_open_round(service, jobs, rounds, period, records, time)
         elif rounds:
             # The skip "parent failed" is no work of its own, because the next complete round starts the child.
             records = [record for record in records if not record.reason.startswith(PARENT_FAILED)]
         yield _Work(child, records, first_success.finished_wall_us)
+
+
+def _is_for_other_round(record: Record, rounds: RoundSource, parent: JobRecords, span: range) -> bool:
+    """Whether a user has requested this run of a child for a time of another round.
+
+    With parents at 23:00 and 00:00, a run for Tuesday 00:00 has the date of Tuesday's first parent, but does the work
+    of the night before.
+    """
+    is_requested = as_of_us(record.env) and not parent_run_of(record)
+    return bool(is_requested) and rounds.time_us(parent.view.uid, record) not in span
+
+
+def _has_not_run(records: Sequence[Record]) -> bool:
+    """Whether a child has no records, or only skips that its parents have caused."""
+    return all(record.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for record in records)
+
+
+def _awaits_other_parents(
+    rounds: RoundSource, period: range, parent: JobRecords, successes: Sequence[Execution]
+) -> bool:
+    """Whether a child without records for a round is held up by its other parents. Otherwise it was never triggered.
+
+    That is so if this parent's result still waits for theirs, or if this parent was run for a past time.
+    """
+    parents_without_unused_result = rounds.missing(period.start)
+    is_waiting = parent.view.job.name not in parents_without_unused_result
+    is_repeated = any(as_of_us(execution.env) for execution in successes)
+    return is_waiting or is_repeated
 
 
 def _round_span(time: PastTime, first_success: Execution, period: range | None, *, has_rounds: bool) -> range:
