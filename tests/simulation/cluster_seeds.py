@@ -166,6 +166,7 @@ UNSCALED_US = {
     "meshcron.core.leader.scheduling.monitors.EARLY_US": "an upper bound; half the time between two ticks is less",
     "meshcron.core.alerts.no_quorum.OUT_OF_REACH_US": "it only delays an alert; see test_closed_machines.py",
     "meshcron.core.schedule.rounds.SAMPLE_FROM_US": "a date",
+    "meshcron.core.schedule.rounds.WEEK_US": "a unit of the calendar",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
