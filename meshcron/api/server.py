@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import errno
-import os
 import socket
 import ssl
 from collections.abc import Sequence
 from http import HTTPStatus
-from pathlib import Path
 from typing import Any
 
 from tornado.httpserver import HTTPServer
@@ -18,7 +16,7 @@ from tornado.netutil import bind_sockets, ssl_wrap_socket
 from meshcron.api.application import DRAIN_BYTES_MAX, Api
 from meshcron.api.base.streams import ApiStream, ApiTlsStream
 from meshcron.api.connection_limit import CONNECTIONS_MAX, ConnectionLimit, LogProblem
-from meshcron.errors import PortInUse, StartRefused, WrongConfiguration
+from meshcron.errors import PortInUse, StartRefused
 from meshcron.listening import is_absent, listen_in_advance
 from meshcron.text.values import Address
 
@@ -135,34 +133,6 @@ def listen(http: Address, flag: str = "--http") -> list[socket.socket]:
         raise (PortInUse if error.errno == errno.EADDRINUSE else StartRefused)(
             f"cannot listen on {http}: {error.strerror}; free this port or choose another with {flag}"
         ) from None
-
-
-def tls(certificate: Path, key: Path | None, name: str = "tls_cert") -> ssl.SSLContext:
-    """Loads a certificate and its key. `name` is their configuration key. Raises StartRefused."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    try:
-        context.load_cert_chain(certificate, key, password="")  # without a password, OpenSSL would prompt for one
-    except ssl.SSLError as error:
-        why = _certificate_flaw(certificate, key or certificate, error)
-        raise WrongConfiguration(f"{name} {certificate}: cannot be used: {why}") from None
-    except OSError as error:  # a missing file may appear. The error does not say which file it is
-        file = key if key and os.access(certificate, os.R_OK) and certificate.is_file() else certificate
-        why = f"cannot read {file}: {error.strerror}; check the path, and that the agent's user may read it"
-        raise StartRefused(f"{name} {certificate}: cannot be used: {why}") from None
-    return context
-
-
-def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
-    """The cause and the remedy. For most mistakes, OpenSSL says only "PEM lib"."""
-    try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)
-    except OSError:
-        return "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE"
-    if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
-        return f"{key} is the key of another certificate; use the key that was created with this one"
-    if error.reason and error.reason != "PEM_LIB":
-        return f"{error.reason.lower().replace('_', ' ')}; create a new certificate and key"
-    return f"{key} contains no private key in PEM format, or has a passphrase; convert it with `openssl pkey`"
 
 
 async def close_server(server: ApiServer) -> None:

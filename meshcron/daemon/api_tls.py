@@ -8,11 +8,11 @@ from pathlib import Path
 
 import structlog
 
-from meshcron.api.server import ApiServer, tls
+from meshcron.api.server import ApiServer
 from meshcron.config import Config
 from meshcron.errors import StartRefused
 from meshcron.runtime.agent_file import update_certificate
-from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate
+from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate, server_context
 
 KEPT = "the API keeps its previous certificate"
 REMEDY = f"repair that, then run {RELOAD}. Do not restart the agent before, because it would not start"
@@ -22,7 +22,7 @@ log = structlog.get_logger("meshcron")
 
 def load_certificate(chain: Path, key: Path | None, name: str = "tls_cert") -> tuple[ssl.SSLContext, Certificate]:
     """Load a certificate and its key. `name` is their configuration key. Raises StartRefused."""
-    context = tls(chain, key, name)
+    context = server_context(chain, key, name)
     try:
         return context, read_certificate(chain)
     except (OSError, ValueError) as error:

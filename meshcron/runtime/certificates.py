@@ -1,11 +1,12 @@
-"""Describes the certificates that this agent serves, and warns before they expire.
+"""Loads the certificates that this agent serves, and warns before they expire.
 
-A file may have been renewed without a reload. So only what a listener has loaded is judged, and never the file.
+A file may have been renewed without a reload. So the expiry is that of what a listener has loaded, not of the file.
 """
 
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import ssl
 from datetime import datetime
@@ -15,6 +16,7 @@ from msgspec import Struct
 
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.pauses import time_words
+from meshcron.errors import StartRefused, WrongConfiguration
 
 LIFETIME_PARTS = 10
 """A certificate expires soon in the last tenth of its lifetime. Automatic renewals come at a half or two thirds."""
@@ -67,6 +69,46 @@ class ServedCertificates:
         api = self.api.expiry_warning(wall_us) if self.api else ""
         page = self.page.expiry_warning(wall_us) if self.page and self.page != self.api else ""
         return api, page
+
+
+def server_context(certificate: Path, key: Path | None, name: str = "tls_cert") -> ssl.SSLContext:
+    """Load a certificate and its key. `name` is their configuration key. Raises StartRefused."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    try:
+        context.load_cert_chain(certificate, key, password="")  # without a password, OpenSSL would prompt for one
+    except ssl.SSLError as error:
+        why = _certificate_flaw(certificate, key or certificate, error)
+        raise WrongConfiguration(f"{name} {certificate}: cannot be used: {why}") from None
+    except OSError as error:  # a missing file may appear. The error does not say which file it is
+        file = key if key and os.access(certificate, os.R_OK) and certificate.is_file() else certificate
+        why = f"cannot read {file}: {error.strerror}; check the path, and that the agent's user may read it"
+        raise StartRefused(f"{name} {certificate}: cannot be used: {why}") from None
+    return context
+
+
+def why_unusable(certificate: Path, key: Path | None) -> str:
+    """Return why the content of `tls_cert` and `tls_key` would prevent a start, or "".
+
+    A file that cannot be read is not judged, because the agent may run as another user than the caller.
+    """
+    try:
+        server_context(certificate, key)
+    except StartRefused as error:
+        return str(error) if isinstance(error, WrongConfiguration) else ""
+    return ""
+
+
+def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
+    """The cause and the remedy. For most mistakes, OpenSSL says only "PEM lib"."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)
+    except OSError:
+        return "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE"
+    if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
+        return f"{key} is the key of another certificate; use the key that was created with this one"
+    if error.reason and error.reason != "PEM_LIB":
+        return f"{error.reason.lower().replace('_', ' ')}; create a new certificate and key"
+    return f"{key} contains no private key in PEM format, or has a passphrase; convert it with `openssl pkey`"
 
 
 def read_certificate(chain: Path) -> Certificate:

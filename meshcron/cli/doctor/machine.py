@@ -18,6 +18,7 @@ from meshcron.errors import MeshcronError, StartRefused
 from meshcron.files import EXPOSED, LOCAL_FILE, exposure_remedy
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key
 from meshcron.runtime.absent_addresses import absent_addresses
+from meshcron.runtime.certificates import why_unusable
 from meshcron.runtime.doctor.survey import disk_warning, port_conflicts
 from meshcron.runtime.volume import missing_volume, nofail_mounts
 
@@ -39,6 +40,9 @@ def read_configuration(data_dir: Path | None, *, is_service: bool) -> tuple[Conf
             return None, Finding("configuration", "not_checked", why, "run this command as root")
         remedy = "correct the configuration, then restart the agent"
         return None, Finding("configuration", "problem", f"the agent cannot start: {why}", remedy)
+    if settings.tls_cert and (why := why_unusable(settings.tls_cert, settings.tls_key)):
+        cause, _, remedy = why.rpartition("; ")
+        return settings, Finding("configuration", "problem", f"the next start will fail: {cause}", remedy)
     return settings, Finding("configuration", "ok", "the configuration is valid")
 
 

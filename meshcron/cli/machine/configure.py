@@ -281,6 +281,8 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
     changed_rows = [rows[name] for name in names]
     _report(screen, target, files, changed_rows)
     _warn_of_voter_change(screen, changed_rows)
+    if {"tls_cert", "tls_key"} & set(names):
+        _warn_of_unusable_certificate(screen, rows)
     if isinstance(agent, Running):
         pending = {row.key: row.value for row in changed_rows if row.state == "needs_restart"}
         if warning := failover_warning(agent.directory, pending):
@@ -348,6 +350,15 @@ def _warn_of_voter_change(screen: Screen, rows: Sequence[Row]) -> None:
         screen.warning(STAYS_A_WORKER)
     elif voter.in_use == "auto" and voter.value == "never":
         screen.warning("after the restart, this machine can vote again only if you remove it and install it again")
+
+
+def _warn_of_unusable_certificate(screen: Screen, rows: Mapping[str, Row]) -> None:
+    """The agent loads a new `tls_cert` only at a restart, and then does not start if it cannot use the pair."""
+    from meshcron.runtime.certificates import why_unusable  # noqa: PLC0415 - loads ssl
+
+    chain, key = str(rows["tls_cert"].value), str(rows["tls_key"].value)
+    if chain and (why := why_unusable(Path(chain), Path(key))):
+        screen.warning(f"the next start will fail: {why}")
 
 
 def _pair_hint(names: Sequence[str]) -> str:

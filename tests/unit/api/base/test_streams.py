@@ -12,7 +12,8 @@ import pytest
 
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.routes import make_app
-from meshcron.api.server import ApiServer, serve, tls
+from meshcron.api.server import ApiServer, serve
+from meshcron.runtime.certificates import server_context
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.bad_input import parse_response
@@ -57,7 +58,7 @@ def test_an_http_request_to_the_https_port_gets_an_unencrypted_error_response(
 
     async def listen() -> ApiServer:
         app = make_app(cluster.service(), settings, wall_clock_us=lambda: 0, monotonic=lambda: 0.0)
-        return serve(app, "127.0.0.1", 0, tls(certificate, key))
+        return serve(app, "127.0.0.1", 0, server_context(certificate, key))
 
     async def close() -> None:
         server.stop()

@@ -16,6 +16,7 @@ from meshcron import config, config_loader
 from meshcron.cli.cluster import shipped
 from meshcron.cli.machine import config_file, running_config
 from meshcron.cli.root import root
+from tests.certificates import certificate
 from tests.manual import config_reference
 
 
@@ -143,10 +144,24 @@ def test_config_set_preserves_the_symlink_owner_and_mode(file: Path, tmp_path: P
 
 def test_config_set_stores_paths_as_absolute(file: Path, tmp_path: Path) -> None:
     """A path that does not exist causes a warning, because the next start would fail."""
-    write(tmp_path / "a.pem", "")
+    certificate(tmp_path)[0].rename("a.pem")
     result = run("set", "tls_cert=a.pem", "tls_key=b.pem")
     assert file.read_text() == f'tls_cert = "{tmp_path}/a.pem"\ntls_key = "{tmp_path}/b.pem"\n'
     assert result.stderr == f"warning: {tmp_path}/b.pem is not a file. Create it before you restart the agent\n"
+
+
+def test_config_set_warns_of_a_key_that_does_not_match_the_certificate(file: Path, tmp_path: Path) -> None:
+    (tmp_path / "other").mkdir()
+    (chain, key), (_, other_key) = certificate(tmp_path), certificate(tmp_path / "other")
+    assert run("set", f"tls_cert={chain}", f"tls_key={key}").stderr == ""
+
+    result = run("set", "tls_key", str(other_key))
+    assert (result.exit_code, str(other_key) in file.read_text()) == (0, True)
+    assert result.stderr == (
+        f"warning: the next start will fail: tls_cert {chain}: cannot be used: {other_key} is the key of another "
+        "certificate; use the key that was created with this one\n"
+    )
+    assert run("unset", "tls_cert", "tls_key").stderr == ""
 
 
 def test_simultaneous_changes_are_all_kept(file: Path) -> None:

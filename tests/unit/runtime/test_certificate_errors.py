@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.api.server import tls
 from meshcron.errors import StartRefused
+from meshcron.runtime.certificates import server_context
 from tests.certificates import certificate
 
 
@@ -20,7 +20,7 @@ def test_each_unusable_certificate_or_key_gets_a_specific_error(tmp_path: Path) 
     subprocess.run(["openssl", "pkey", "-in", key, "-aes128", "-passout", "pass:sesame", "-out", locked], check=True)
     subprocess.run(["openssl", "x509", "-in", chain, "-outform", "der", "-out", der], check=True)
     subprocess.run(["openssl", "genrsa", "-out", rsa, "2048"], check=True, capture_output=True)
-    tls(chain, key)
+    server_context(chain, key)
     for files, cause in {
         (key, chain): "it contains no certificate in PEM format; use",
         (der, key): "it contains no certificate in PEM format; use",
@@ -32,5 +32,5 @@ def test_each_unusable_certificate_or_key_gets_a_specific_error(tmp_path: Path) 
         (missing, key): f"cannot read {missing}: No such file or directory; check",
     }.items():
         with pytest.raises(StartRefused) as raised:
-            tls(*files, "share_cert")
+            server_context(*files, "share_cert")
         assert str(raised.value).startswith(f"share_cert {files[0]}: cannot be used: {cause}")
