@@ -31,6 +31,9 @@ ADOPT_FILE = "adopt"
 """An operator creates this file to give the next start `--adopt-data-dir`, which a service or a container cannot easily
 get just once."""
 
+RETIRED_FILE = "retired"
+"""The empty marker file that prevents a start after the running cluster has refused this agent's generation."""
+
 MOUNTS = Path("/proc/self/mountinfo")
 """The kernel's list of mounted file systems."""
 

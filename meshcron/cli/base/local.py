@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.errors import MeshcronError
-from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
+from meshcron.files import AGENT_FILE, LOCAL_FILE, RETIRED_FILE, SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
 from meshcron.formats.api_constants import HOW_TO_GET_TOKEN
 
 URL_DEFAULT = "http://127.0.0.1:8080"
@@ -113,9 +113,9 @@ def find(given: ConnectionOptions) -> ApiAccess:
     token file, or a data directory that was named and has no agent.
     """
     requested = _asked_url(given)
-    url = _checked_url(requested) if requested else recorded(data_dir(given)).url or _default_url(given)
     if not requested and (why := _why_waiting(given)):
         raise Failure(why, NO_AGENT)
+    url = _checked_url(requested) if requested else recorded(data_dir(given)).url or _default_url(given)
     if given.token_file is not None:
         return _known(given, ApiAccess(url, _token(given.token_file)))
     if token := given.environment.get("MESHCRON_TOKEN", "").strip():
@@ -127,6 +127,10 @@ def _why_waiting(given: ConnectionOptions) -> str:
     """What the local agent needs before it can respond, or ""."""
     if (record := recorded(data_dir(given))).runs:
         return record.why_unreachable
+    if os.path.exists(record.directory / RETIRED_FILE):  # noqa: PTH110 - never raises
+        from meshcron.runtime.recovery.marker import why_retired  # noqa: PLC0415 - loads much of the agent
+
+        return f"the agent cannot start: {why_retired(record.directory)}"
     from meshcron.runtime.volume import missing_volume  # noqa: PLC0415 - rarely needed
 
     return missing_volume(data_dir(given, must_exist=False))

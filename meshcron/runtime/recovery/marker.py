@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused, WrongConfiguration
-from meshcron.files import ADOPT_FILE, LOCAL_FILE, NODE_FILE
+from meshcron.files import ADOPT_FILE, LOCAL_FILE, NODE_FILE, RETIRED_FILE
 from meshcron.formats.messages import RETIRED
 from meshcron.formats.rows import Loaded, MarkRow
 from meshcron.runtime.credentials import new_identity, write_private
@@ -27,9 +27,6 @@ from meshcron.store.files.directory import COPY_FILE, Identity
 
 RECOVERED_FILE = "recovered"
 """The marker file that exists from a recovery, salvage or adoption until the agent has recorded what was lost."""
-
-RETIRED_FILE = "retired"
-"""The empty marker file that prevents a start after the running cluster has refused this agent's generation."""
 
 
 class Recovery(Struct, frozen=True):
@@ -139,10 +136,15 @@ def is_retired(data_dir: Path) -> bool:
     return (data_dir / RETIRED_FILE).exists()
 
 
+def why_retired(data_dir: Path) -> str:
+    """Return why the agent of a retired directory does not start, with the ways out."""
+    return f"{RETIRED}. If that cluster is gone, delete {data_dir / RETIRED_FILE}"
+
+
 def refuse_retired(data_dir: Path) -> None:
     """Raise WrongConfiguration if the directory is retired, so that the service is not restarted."""
     if is_retired(data_dir):
-        raise WrongConfiguration(f"{RETIRED}. If that cluster is gone, delete {data_dir / RETIRED_FILE}")
+        raise WrongConfiguration(why_retired(data_dir))
 
 
 def drop(data_dir: Path) -> None:

@@ -13,7 +13,7 @@ from meshcron.formats.invitation_code import parse_code
 from meshcron.formats.protocol import UNASKED
 from meshcron.runtime.invitations import newcomer
 from tests.etcd import PREFIX
-from tests.integration.agent.real_agent import READY_SECONDS, wait_for
+from tests.integration.agent.real_agent import READY_SECONDS, meshcron, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, three_voters
 from tests.integration.mesh.removals import recover_unplugged, remove, run
 
@@ -49,6 +49,8 @@ def test_a_removed_machine_that_was_recovered_stops_until_it_is_invited_again(ow
     assert 'To rejoin, run "meshcron invite" in that cluster' in retired.log
     assert exit_code_of_start(retired, NOTIFY_SOCKET=str(own.directory / "notify")) == 78  # systemd does not restart it
     assert f"delete {retired.directory / 'retired'}" in retired.log
+    status = meshcron("status", "--data-dir", retired.directory)
+    assert (status.returncode, 'To rejoin, run "meshcron invite"' in status.stderr) == (4, True), status.stderr
     assert (quarantined(own), own.leader.jobs(), own.leader.mesh["generation"]) == (set(), ["newer", "old"], 0)
 
     code = parse_code(own.leader.call("POST", "/v1/invitations", {})["code"])
