@@ -247,7 +247,8 @@ class DataDirectory:
         except BlockingIOError:
             holder = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
             os.close(descriptor)
-            raise StartRefused(f"{self.path} is in use by another agent (pid {holder})") from None
+            remedy = f'to continue, stop that agent (the service: "{systemd.command("stop")}")'
+            raise StartRefused(f"{self.path} is in use by another agent (pid {holder}); {remedy}") from None
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         return descriptor

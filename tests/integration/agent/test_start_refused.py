@@ -171,7 +171,8 @@ def test_the_up_and_recover_commands_refuse_a_data_directory_that_another_agent_
     That agent keeps working."""
     agent.start()
     assert agent.process is not None
-    message = f"{agent.directory} is in use by another agent (pid {agent.process.pid})"
+    remedy = 'to continue, stop that agent (the service: "systemctl stop meshcron")'
+    message = f"{agent.directory} is in use by another agent (pid {agent.process.pid}); {remedy}"
     assert refusal(agent.directory) == message
     salvage = meshcron("recover", "--salvage", "--data-dir", agent.directory)
     assert (salvage.returncode, salvage.stderr) == (1, f"meshcron: {message}\n")
