@@ -77,6 +77,7 @@ BY_COMMAND: dict[str, dict[str, tuple[str, ...]]] = {
         "stop": ("kill", "disable"),
         "info": ("meshcron status", "meshcron show NAME"),
         "restart": ("meshcron run NAME", "meshcron service restart"),
+        "revert, undo, rollback": ("meshcron changes --revert ID",),
         "drain": ("meshcron pause --on MACHINE --wait",),
         "cordon": ("meshcron pause --on MACHINE",),
         "uncordon": ("meshcron resume --on MACHINE",),

@@ -39,6 +39,7 @@ def suggestions(cli, line):
         ("add a @daily true --one=two", "--on"),
         ("add a --every 5m -- true", "meshcron add NAME '@every 5m' -- COMMAND"),
         ("--json get nodes", "meshcron members"),
+        ("revert 12", "meshcron changes --revert ID"),
         ("drain two", "meshcron pause --on MACHINE --wait"),
         ("edit a --schedule @daily", "meshcron set NAME --schedule"),
         ("import -", "meshcron import crontab -"),
