@@ -214,7 +214,7 @@ class ImportPlan:
         body |= self._environment.settings(line, body)
         outdated_settings = tuple(outdated(stored, body)) if stored else ()
         if line.kind == "taken":  # an earlier --take-over has commented the line out
-            return self._already_taken_over(line, body, imported, outdated_settings, misread)
+            return self._already_taken_over(line, imported, outdated_settings)
 
         # For example, the line belongs to alice, but the agent runs as bob. A plain import adds the job with a remark,
         # because the job is disabled and cron still runs the line. Taking it over would stop it from running at all.
@@ -264,14 +264,7 @@ class ImportPlan:
                 return Imported(job, "misread")
         return None
 
-    def _already_taken_over(
-        self,
-        line: Line,
-        body: JsonObject,
-        imported: Imported | None,
-        outdated_settings: Iterable[str],
-        misread: Line | None,
-    ) -> Planned:
+    def _already_taken_over(self, line: Line, imported: Imported | None, outdated_settings: Iterable[str]) -> Planned:
         """The plan for a line that cron no longer runs. It adds no job, and reviews the stored job if there is one."""
         state = "meshcron has taken it over"
         if imported is None:  # for example, the user has deleted the job, or changed its schedule
@@ -279,8 +272,7 @@ class ImportPlan:
         job = imported.job
         self._taken.add(job.name)
 
-        differs = (job.schedule, job.command) != (body["schedule"], body["command"])
-        if misread and differs and imported.match != "corrected":
+        if imported.match == "misread":
             state += f", but {job.name} was imported by Debian's rules and differs. Use --give-back, and import again"
         elif job.disabled:  # then neither cron nor meshcron runs it
             state += f", but the job is disabled. Try: meshcron enable {job.name}"

@@ -120,6 +120,15 @@ def test_importing_a_crontab_line_again_in_another_cron_dialect_creates_no_secon
     assert list(cluster.views) == [name]
 
 
+def test_a_correct_job_whose_command_sets_the_umask_is_not_called_misread(admin: Client) -> None:
+    """Beside an old agent, an import puts the umask into the command."""
+    line = "0 3 * * * date +%F"
+    name = planned(admin, "busybox", line)["job"]["name"]
+    admin("PATCH", f"/v1/jobs/{name}", {"umask": None, "command": "umask 022; date +%F"})
+    taken = planned(admin, "busybox", f"{crontab.TAKEN_OVER}{line}")
+    assert taken["remarks"][0] == f"meshcron has taken it over, but the job is disabled. Try: meshcron enable {name}"
+
+
 @pytest.mark.parametrize("line", ["5-55/10 3 * * Mon-Fri x", "*/5 * * * 0-6 x", "0 3 * */3 */2 x", "0 3 1,15 * 3 x"])
 @pytest.mark.parametrize("cron", ["cronie", "busybox"])
 def test_line_that_means_the_same_in_all_cron_dialects_is_recognized_as_already_imported(
