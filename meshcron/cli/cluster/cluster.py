@@ -268,7 +268,11 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             subject = "The machines still have" if order[1:] else "The machine still has"
             screen.line(f"{subject} the cluster key, and can use it to join again.")
         if held:
-            screen.warning(f"{name} is offline, and keeps running {held} until it is back or its agent is stopped")
+            # The machine learns of its removal from a member, which it cannot reach with an old key.
+            screen.warning(
+                f"{name} is offline, and keeps running {held} until it is back or its agent is stopped. "
+                "If you change the cluster key before it is back, you must stop its agent"
+            )
         warn_of_lost_machine(screen, removed[-1]["name"], losing)
     warn_of_blocked_removal(screen, before, [one["name"] for one in removed])
     screen.result(removed if names[1:] else removed[0])

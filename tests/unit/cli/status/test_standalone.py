@@ -158,7 +158,8 @@ def test_removing_an_offline_machine_warns_that_its_jobs_keep_running(cli: Any, 
     agent.members.append(make_member("nas", Status=4))
     agent.will_respond("GET", "/v1/standalone", Reply(200, [{"name": "backup", "machines": ["nas"]}]))
     agent.will_respond("DELETE", "/v1/members/nas", Reply(200, {"name": "nas"}))
-    assert cli("members", "rm", "nas").stderr == f"warning: {WARNING} or its agent is stopped\n"
+    after_rotation = "If you change the cluster key before it is back, you must stop its agent"
+    assert cli("members", "rm", "nas").stderr == f"warning: {WARNING} or its agent is stopped. {after_rotation}\n"
 
 
 def test_status_on_a_disconnected_worker_lists_its_standalone_jobs(cli: Any, agent: Any) -> None:
