@@ -49,6 +49,15 @@ PRIVATE_DIRECTORY_MODE = 0o700
 
 EXPOSED = "every user of this machine can read the keys in the data directory, and so run commands on all machines"
 
+NO_INODES = "it has no free inodes; delete some files"
+"""Why a disk with free space is full, and the remedy."""
+
+_INODES_MIN = 8
+"""Fewer count as none, because the clean-up after a failed write frees the few that it had taken."""
+
+_SPACE_BYTES_MIN = 256 * 1024
+"""With less free space, a lack of space explains a failed write."""
+
 
 class FileTooLarge(Exception):
     """A file exceeds its size limit. The message does not include the file name."""
@@ -100,6 +109,19 @@ def is_read_only(data_dir: Path) -> bool:
         os.close(os.open(data_dir / LOCK_FILE, os.O_WRONLY | os.O_NONBLOCK))
     except OSError as error:
         return error.errno == errno.EROFS
+    return False
+
+
+def lacks_inodes(path: Path) -> bool:
+    """Whether the file system of a path has free space, but no inodes for new files. The path need not exist."""
+    for place in (path, *path.parents):
+        try:
+            disk = os.statvfs(place)
+        except OSError:
+            continue
+        # btrfs counts no inodes. XFS and ZFS make them from free space, so a full disk has none either.
+        has_space = disk.f_bavail * disk.f_frsize >= _SPACE_BYTES_MIN
+        return has_space and disk.f_files > 0 and disk.f_favail < _INODES_MIN
     return False
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from meshcron.errors import DamagedStore
-from meshcron.files import REPAIR_DISK, is_read_only
+from meshcron.files import NO_INODES, REPAIR_DISK, is_read_only, lacks_inodes
 
 SALVAGE_HINT = (
     "Nothing was changed. `meshcron recover --salvage` quarantines the damaged files and keeps what is intact."
@@ -66,6 +66,8 @@ def describe_error(error: BaseException, place: Path) -> str:
     """Format an OS or SQLite error as `file: problem; remedy`. `place` is used if the error names no file."""
     if isinstance(error, OSError):
         remedy = _BY_ERRNO.get(error.errno or 0, "choose another directory with --data-dir")
+        if error.errno == errno.ENOSPC and lacks_inodes(place):
+            remedy = f"its disk is full: {NO_INODES}"
         return f"{error.filename or place}: {error.strerror or error}; {remedy}"
     directory = place if os.path.isdir(place) else place.parent  # noqa: PTH112 - never raises
     if isinstance(error, sqlite3.Error) and is_read_only(directory):  # SQLite does not name this cause

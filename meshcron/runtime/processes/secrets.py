@@ -6,6 +6,7 @@ system (`files_root`) that only the job's user can read. No secret appears in an
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import shutil
@@ -46,6 +47,10 @@ class Opened:
 
 
 NONE = Opened()
+
+
+class FilesRootFull(OSError):
+    """There is no room for a script or a secret file. `filename` is the `files_root`."""
 
 
 def files_root() -> str:
@@ -121,6 +126,15 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
     if not files:
         return
     [directory] = {Path(path).parent for path in files}
+    try:
+        _write_directory(directory, files, uid, gid)
+    except OSError as error:
+        if error.errno == errno.ENOSPC:
+            raise FilesRootFull(error.errno, error.strerror, str(directory.parent)) from None
+        raise
+
+
+def _write_directory(directory: Path, files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
     if directory.parent == Path(RUN):
         directory.parent.mkdir(0o711, exist_ok=True)
         directory.parent.chmod(0o711)  # regardless of the umask, job users must reach their directories

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from meshcron.files import REPAIR_DISK, is_read_only
+from meshcron.files import NO_INODES, REPAIR_DISK, is_read_only, lacks_inodes
 
 FULL_BYTES = 256 * 1024
 """With less free space a disk counts as full, because file systems need some blocks for themselves."""
@@ -44,6 +44,8 @@ class DataDisk:
             return f"the disk of {self._data_dir} is read-only. Try: {REPAIR_DISK}"
         if free >= LOW_BYTES:
             return ""
+        if free == 0 and lacks_inodes(self._data_dir):
+            return f"the disk of {self._data_dir} is full: {NO_INODES}"
         left = "full" if free < FULL_BYTES else f"almost full ({free / 2**20:.1f} MiB are free)"
         return f"the disk of {self._data_dir} is {left}: free some space"
 

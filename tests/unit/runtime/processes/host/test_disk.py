@@ -46,6 +46,14 @@ def test_a_disk_with_no_free_inodes_counts_as_full(disk: SimpleNamespace) -> Non
     assert not DataDisk(Path("/data")).is_full()
 
 
+def test_the_warning_names_inodes_only_if_the_disk_has_free_space(disk: SimpleNamespace) -> None:
+    """XFS and ZFS have no free inodes once their space is used up."""
+    disk.f_favail = 0
+    assert DataDisk(Path("/data")).warning() == "the disk of /data is full: it has no free inodes; delete some files"
+    disk.f_bavail = 0
+    assert DataDisk(Path("/data")).warning() == "the disk of /data is full: free some space"
+
+
 def test_a_disk_whose_free_space_cannot_be_read_does_not_count_as_full(tmp_path: Path) -> None:
     """An error from `statvfs` gives its own warning, which tells the operator to check the disk."""
     data = DataDisk(tmp_path / "missing")
