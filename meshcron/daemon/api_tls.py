@@ -40,7 +40,7 @@ def reload_certificate(config: Config, servers: Iterable[ApiServer], served: Ser
     try:
         context, certificate = load_certificate(config.tls_cert, config.tls_key)
         if certificate != served.api:  # the command line accepts only the recorded certificate
-            update_certificate(Path(config.data_dir), certificate.sha256)
+            update_certificate(Path(config.data_dir), certificate)
     except (StartRefused, OSError) as error:
         log.warning(KEPT, why=str(error), remedy=REMEDY)
         served.reload_warning = f"{KEPT}: {error}. Try: {REMEDY}"

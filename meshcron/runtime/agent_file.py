@@ -45,7 +45,7 @@ def prepare(
     if api_names:
         record |= {"api_names": sorted(api_names)}
     if certificate is not None:
-        record |= {"tls_sha256": certificate.sha256}
+        record |= _certificate_fields(certificate)
     if config is not None:
         record |= {"config": config}
     return prepare_private(data_dir / AGENT_FILE, _text(record))
@@ -56,9 +56,14 @@ def update_config(data_dir: Path, config: Mapping[str, object]) -> None:
     _update(data_dir, {"config": config})
 
 
-def update_certificate(data_dir: Path, sha256: str) -> None:
+def update_certificate(data_dir: Path, certificate: Certificate) -> None:
     """Record a renewed certificate in `agent.json`, if this process has already written the file. Raises OSError."""
-    _update(data_dir, {"tls_sha256": sha256})
+    _update(data_dir, _certificate_fields(certificate))
+
+
+def _certificate_fields(certificate: Certificate) -> dict[str, str]:
+    """The command line recognizes the agent by the first field, and `scripts/api` by the second."""
+    return {"tls_sha256": certificate.sha256, "tls_key_pin": certificate.key_pin}
 
 
 def _update(data_dir: Path, fields: Mapping[str, object]) -> None:

@@ -5,6 +5,7 @@ A file may have been renewed without a reload. So the expiry is that of what a l
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import os
 import re
@@ -30,6 +31,9 @@ _TIME = rb"(?:\x17\x0d|\x18\x0f)(\d{12}Z|\d{14}Z)"
 _VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + _TIME + _TIME)
 """The DER sequence of notBefore and notAfter (RFC 5280, 4.1.2.5). Python has no public parser for certificates."""
 
+_LONG_LENGTH = 0x80
+"""In the first byte of a DER length, this bit announces the long form."""
+
 
 class Certificate(Struct, frozen=True, kw_only=True):
     """A server's certificate, as it was read from `file`."""
@@ -38,6 +42,8 @@ class Certificate(Struct, frozen=True, kw_only=True):
     sha256: str
     validity_wall_us: tuple[int, int] | None
     """Its first and last valid instant; None = they are not in the standard form."""
+    key_pin: str = ""
+    """The hash of its public key, as curl's --pinnedpubkey takes it; "" = the key was not found."""
     is_generated: bool = False
     """True if the agent has created it, and so replaces it at a reload."""
 
@@ -116,9 +122,27 @@ def read_certificate(chain: Path) -> Certificate:
     text = chain.read_text(encoding="utf-8", errors="replace")
     first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
     der = ssl.PEM_cert_to_DER_cert(first)
+    sha256 = hashlib.sha256(der).hexdigest()
     times = _VALIDITY.search(der)
-    validity = (_wall_us(times[1].decode()), _wall_us(times[2].decode())) if times else None
-    return Certificate(file=chain, sha256=hashlib.sha256(der).hexdigest(), validity_wall_us=validity)
+    if times is None:
+        return Certificate(file=chain, sha256=sha256, validity_wall_us=None)
+    validity = (_wall_us(times[1].decode()), _wall_us(times[2].decode()))
+
+    # The subject follows the validity, and the public key follows the subject (RFC 5280, 4.1).
+    subject = _element_at(der, times.end())
+    public_key = _element_at(der, times.end() + len(subject))
+    key_pin = "sha256//" + base64.b64encode(hashlib.sha256(public_key).digest()).decode()
+    return Certificate(file=chain, sha256=sha256, validity_wall_us=validity, key_pin=key_pin)
+
+
+def _element_at(der: bytes, start: int) -> bytes:
+    """Return the DER element that begins at `start`: its tag, its length and its content."""
+    content_start = start + 2
+    length = int.from_bytes(der[start + 1 : content_start])
+    if length >= _LONG_LENGTH:  # the length itself takes further bytes, and this is their number
+        content_start += length - _LONG_LENGTH
+        length = int.from_bytes(der[start + 2 : content_start])
+    return der[start : content_start + length]
 
 
 def _wall_us(time: str) -> int:

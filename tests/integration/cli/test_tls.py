@@ -1,20 +1,25 @@
-"""The CLI connects to a local agent whose API uses a TLS certificate for the machine's name."""
+"""The CLI and the scripts connect to a local agent whose API uses a TLS certificate for the machine's name."""
 
 from __future__ import annotations
 
 import shutil
 import socket
 import ssl
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from meshcron.cli.machine import running_config
 from tests.certificates import certificate
-from tests.integration.agent.real_agent import RealAgent, meshcron
+from tests.integration.agent.real_agent import ROOT, RealAgent, environment, meshcron, wait_for
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
+
+CURL_NOT_TRUSTED, CURL_OTHER_KEY = 60, 90
 
 
 @pytest.fixture
@@ -28,13 +33,9 @@ def agent(tmp_path: Path) -> Iterator[RealAgent]:
         real.stop()
 
 
-def test_the_cli_trusts_the_certificate_of_its_local_agent(agent: RealAgent, tmp_path: Path) -> None:
-    """With `tls_cert` set, `meshcron status` works on the same machine, also with an explicit `--url`. A server whose
-    certificate differs from the fingerprint in agent.json is refused, and does not get the token."""
-    assert agent.url.startswith("https://127.0.0.1:")
-    for url in ([], ["--url", agent.url]):
-        result = meshcron("status", "--data-dir", agent.directory, *url)
-        assert (result.returncode, result.stderr) == (0, "")
+@contextmanager
+def replaced_by_stranger(agent: RealAgent, tmp_path: Path) -> Iterator[None]:
+    """Make agent.json lead to a server with another certificate. A client must connect, and then send nothing."""
     file = agent.directory / "agent.json"
     (tmp_path / "other").mkdir()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -50,9 +51,39 @@ def test_the_cli_trusts_the_certificate_of_its_local_agent(agent: RealAgent, tmp
         received = pool.submit(first_bytes)
         other_url = f"https://127.0.0.1:{listener.getsockname()[1]}"
         file.write_text(file.read_text().replace(agent.url, other_url))
-        refused = meshcron("status", "--data-dir", agent.directory)
+        yield
         assert received.result() == b""
+
+
+def test_the_cli_trusts_the_certificate_of_its_local_agent(agent: RealAgent, tmp_path: Path) -> None:
+    """With `tls_cert` set, `meshcron status` works on the same machine, also with an explicit `--url`. A server whose
+    certificate differs from the fingerprint in agent.json is refused, and does not get the token."""
+    assert agent.url.startswith("https://127.0.0.1:")
+    for url in ([], ["--url", agent.url]):
+        result = meshcron("status", "--data-dir", agent.directory, *url)
+        assert (result.returncode, result.stderr) == (0, "")
+    with replaced_by_stranger(agent, tmp_path):
+        refused = meshcron("status", "--data-dir", agent.directory)
     assert (refused.returncode, "does not have the agent's certificate" in refused.stderr) == (4, True)
+
+
+@pytest.mark.skipif(shutil.which("curl") is None, reason="the scripts need curl")
+def test_the_scripts_trust_the_certificate_of_their_local_agent_also_after_a_renewal(
+    agent: RealAgent, tmp_path: Path
+) -> None:
+    def list_jobs(**variables: str) -> int:
+        variables = environment(**{"MESHCRON_DATA_DIR": str(agent.directory)} | variables)
+        return subprocess.run([ROOT / "scripts/job-list"], env=variables, capture_output=True, check=False).returncode
+
+    wait_for(lambda: meshcron("status", "--data-dir", agent.directory).returncode == 0, "a ready agent")
+    assert (list_jobs(), list_jobs(MESHCRON_URL=agent.url)) == (0, 0)
+    assert list_jobs(MESHCRON_URL=agent.url, MESHCRON_DATA_DIR=str(tmp_path / "none")) == CURL_NOT_TRUSTED
+
+    certificate(tmp_path)
+    running_config.reload(running_config.find(agent.directory))
+    assert list_jobs() == 0
+    with replaced_by_stranger(agent, tmp_path):
+        assert list_jobs() == CURL_OTHER_KEY
 
 
 def test_a_cli_without_the_data_directory_verifies_the_certificate(agent: RealAgent, tmp_path: Path) -> None:

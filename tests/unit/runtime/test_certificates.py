@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import shutil
+import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -39,3 +42,14 @@ def test_the_pages_own_certificate_needs_only_a_reload() -> None:
         'Try: create a new one with "systemctl reload meshcron" (SIGHUP), and accept it in each browser'
     )
     assert served.expiring(2 * DAY_US) == ("", warning)
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
+@pytest.mark.parametrize("is_rsa", [False, True])
+def test_the_pin_is_the_hash_of_the_public_key_that_openssl_reads(tmp_path: Path, is_rsa: bool) -> None:
+    """An RSA key has the long form of a length, and an ECDSA key the short one."""
+    start = datetime(2027, 1, 1, tzinfo=UTC)
+    chain, key = dated_certificate(tmp_path, start, start.replace(year=2060), is_rsa=is_rsa)
+    public_key = subprocess.check_output(["openssl", "pkey", "-in", key, "-pubout", "-outform", "der"])
+    digest = base64.b64encode(hashlib.sha256(public_key).digest()).decode()
+    assert read_certificate(chain).key_pin == f"sha256//{digest}"
