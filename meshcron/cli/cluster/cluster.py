@@ -28,6 +28,7 @@ from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK, has_tags, without_counts
 from meshcron.domain.versions import refused_warning
 from meshcron.formats.api_constants import MEMBER_STATES, MEMBER_STATUS
+from meshcron.formats.messages import REMOVED
 from meshcron.text.clocks import offset, wrong_clock
 from meshcron.text.cron.cron_environment import UMASK, lacks_umask
 
@@ -77,7 +78,8 @@ def _show(
     is_paused = bool(mesh.get("paused"))
     pauses, paused_machines = paused_parts(client, screen, members, whole=is_paused)
     summary = f"{UNKNOWN}, because this agent is not ready." if reason else read_summary(client)
-    print_answer(screen, summary, members, paused_machines, is_paused=is_paused)
+    judged = [] if REMOVED in reason else members  # a removed agent hears no member, and would call them all offline
+    print_answer(screen, summary, judged, paused_machines, is_paused=is_paused)
     screen.fields(
         [
             (

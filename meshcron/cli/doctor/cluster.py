@@ -17,6 +17,7 @@ from meshcron.domain.notices import SWITCHED_OFF_VOTERS
 from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
+from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.systemd import see_log
 from meshcron.text import durations
 from meshcron.text.clocks import wrong_clock
@@ -125,6 +126,10 @@ def _not_ready(report: Diagnosis, *, has_other_problem: bool) -> Finding:
     if report.etcd and report.why_no_writes == report.etcd.problem:  # `check_etcd` shows that problem in full
         remedy = 'follow the advice of the "ledger" check'
         return Finding("quorum", "problem", "not ready: this agent cannot use etcd", remedy)
+
+    if REMOVED in report.why_no_writes:  # the other machines may well be running
+        remedy = f'retire it with "meshcron uninstall". To add it again, {HOW_TO_REJOIN}'
+        return Finding("quorum", "problem", f"not ready: {report.why_no_writes}", remedy)
 
     if has_other_problem:
         first_step = "fix the problems above first"

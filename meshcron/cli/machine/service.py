@@ -24,7 +24,7 @@ from meshcron.cli.machine import layout, unit
 from meshcron.cli.machine.boot import control
 from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE
-from meshcron.formats.messages import REMOVED
+from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.runtime.volume import missing_volume
 
 NAME = "meshcron.service"
@@ -136,8 +136,7 @@ def wait_until_ready(seconds: float = READY_SECONDS, report: Callable[[str], Non
         except Failure as failure:
             reason = str(failure)
         if REMOVED in reason:
-            remedy = 'run "meshcron invite" on a machine of the cluster, then "meshcron join CODE" here'
-            raise Failure(f"this machine was removed from its cluster. To add it again, {remedy}", NO_AGENT)
+            raise Failure(f"this machine was removed from its cluster. To add it again, {HOW_TO_REJOIN}", NO_AGENT)
         if time.monotonic() > deadline:
             raise Failure(
                 f"the service runs, but is not ready after {seconds:g} s: {reason}; {systemd.see_log()}", NO_AGENT

@@ -23,6 +23,7 @@ from meshcron.domain.diagnosis import (
     PortResult,
 )
 from meshcron.domain.notices import Receiver
+from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from meshcron.text.receivers import kind_warnings
@@ -440,6 +441,14 @@ def test_without_a_leader_doctor_names_sometimes_offline_if_an_offline_voter_lac
     report = replace(ALONE, machines=machines, ledger=ledger, why_no_writes="no majority of the voters")
     [finding] = cluster.check_quorum(report, has_other_problem=False)
     assert (finding.status, "config set sometimes_offline true" in finding.remedy) == ("problem", is_named)
+
+
+def test_doctor_does_not_advise_a_removed_machine_to_start_the_others():
+    machines = (OWN, replace(PEER, online=False, voter=True))
+    report = replace(ALONE, machines=machines, why_no_writes=f"this agent is no longer a member: {REMOVED}")
+    [finding] = cluster.check_quorum(report, has_other_problem=False)
+    assert (finding.status, REMOVED in finding.message) == ("problem", True)
+    assert finding.remedy == f'retire it with "meshcron uninstall". To add it again, {HOW_TO_REJOIN}'
 
 
 def test_doctor_advises_starting_offline_machines_but_not_sleeping_ones():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain.versions import refused_warning
+from meshcron.formats.messages import REMOVED
 from tests.unit.cli.conftest import Reply, make_member, refused
 
 PATH = "/v1/stats/health"
@@ -102,6 +103,14 @@ def test_the_status_command_reports_the_jobs_as_unknown_if_the_agent_has_no_lead
     agent.will_respond("GET", PATH, summary(2))
     result = cli("status")
     assert result.exit_code == 4
+    assert summary_lines(result) == ["The status of the jobs is unknown, because this agent is not ready."]
+
+
+def test_the_status_of_a_removed_machine_does_not_call_the_others_offline(cli, agent):
+    agent.members.append(make_member("web1", Status=4))
+    agent.will_respond("GET", "/ready", refused(503, "no_leader", f"this agent is no longer a member: {REMOVED}"))
+    result = cli("status")
+    assert (result.exit_code, REMOVED in result.stdout) == (4, True)
     assert summary_lines(result) == ["The status of the jobs is unknown, because this agent is not ready."]
 
 
