@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import pytest
 
@@ -154,8 +155,12 @@ def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: 
         assert result.returncode == 0, result.stderr
         return result.stdout
 
-    def error() -> str:
+    def receiver() -> dict:
         (one,) = (one for one in json.loads(run("notify", "ls", "--json")) if one["name"] == "moved")
+        return one
+
+    def error() -> str:
+        one = receiver()
         return one["last"]["error"] if one["last"] and not one["waiting"] else ""
 
     with Hook(lambda _: (404, {}, b"")) as moved:
@@ -164,7 +169,9 @@ def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: 
         meshcron("run", "refused", "--data-dir", cluster.leader.directory)
         wait_for(error, "the message to be abandoned")
         moved.answer = lambda _: (200, {}, b"")
+        repaired_at = datetime.now(UTC)
         run("notify", "test", "moved")
         wait_for(lambda: not error(), "the error to be cleared")
+        assert datetime.fromisoformat(receiver()["last"]["at"]) > repaired_at, "the abandoned message looks delivered"
     run("rm", "refused")
     run("notify", "rm", "moved")

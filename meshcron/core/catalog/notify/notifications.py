@@ -400,6 +400,8 @@ class Notifications:
         """Record the results of delivery attempts."""
         for message, name, to, error in entry.items:
             self._store(self._state.notices.end_attempt(message, (name, to), entry.cluster_us, error))
+            if not message and self._state.protocol >= Change.DATED_TESTS:
+                self._store(self._state.notices.record_test((name, to), entry.cluster_us))
         return None
 
     # Storage

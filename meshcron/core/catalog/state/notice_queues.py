@@ -338,6 +338,13 @@ class NoticeQueues(Struct):
         )
         return self._drop(queue, over) + self._put(queue, head)
 
+    def record_test(self, address: Address, now_us: int) -> list[Row]:
+        """Make a successful test the last attempt of a queue, unless a message is being delivered."""
+        queue = self.queues.get(address)
+        if queue is None or queue.head.message:
+            return []
+        return self._put(queue, replace(queue.head, tried_us=now_us))
+
     # Changes of receivers
 
     def retry_now(self, receiver: str) -> list[Row]:
