@@ -52,6 +52,11 @@ EXCEPTIONS = {
         "**A new `@at` time replaces the old one.** The scheduled attempts that have not started are cancelled, "
         "including retries, and the response says so.",
     ),
+    "one-shot job starts late": Citation(
+        "job-rules.md",
+        "**If no leader can start it on time, it starts later**, until its `start_deadline`, even with "
+        "`catch_up: skip`. For a standalone job, that applies if its machine was off.",
+    ),
     "one-shot job enabled too late": Citation(
         "schedules.md", "A job that is enabled after its time does not run, and `enable` warns"
     ),

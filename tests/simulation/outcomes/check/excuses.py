@@ -17,7 +17,8 @@ def excuse_of(work: Work, task: Task) -> str:
 
 def has_jitter_warning(work: Work, task: Task) -> bool:
     """Whether the response to an edit of the jitter has named this time. Its hour depends on the zone."""
-    named = re.compile(rf"jitter, the run for \S+ \d\d:{time_of_day(task.time)[3:]}")
+    minute_and_second = time_of_day(task.time)[3:].removesuffix(":00")  # a full minute is named without its seconds
+    named = re.compile(rf"jitter, the run for \S+ \d\d:{minute_and_second} ")
     return any(named.search(text) for one in work.timeline.edits(task.job) for text in one.warnings)
 
 

@@ -146,7 +146,9 @@ class Starts:
         for absence in (
             one for one in absences if one.surrounds(task.due) and one.end <= process.at and not task.count
         ):
-            if (
+            if job.catch_up == "skip" and job.has("at") and task.is_local:
+                self._verdict.allow("one-shot job starts late")
+            elif (
                 job.catch_up == "skip"
                 and not job.has("wake", "max_parallel", "lock")
                 and job.concurrency != "queue"
