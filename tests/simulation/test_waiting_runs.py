@@ -259,6 +259,51 @@ def test_a_queued_tick_that_a_pause_holds_back_leaves_the_lock_to_other_jobs():
     assert (tick_after(world, uid, 40), records(world, third)) == ({"": "armed"}, [SUCCESS])
 
 
+# A retry moves while machines are paused
+
+
+def failed_on_one_of_three(**job):
+    """`job` has failed on one of three machines, and its retry is due in 20 s. Returns that machine's name first."""
+    world, *workers = cluster(voters=1, workers=("pi", "nas", "pc"))
+    for host in workers:
+        set_backup_tag(world, host.name, "yes")
+    world.conditions.started = lambda _host, id_: (int(world.latest_records[id_].attempt == 1), world.lasts_us)
+    uid = start(world, tags={"backup": "yes:1"}, retries=1, retry_delay_us=20 * SECOND_US, **job)
+    world.run_for(4)
+    [failed] = (one.agent for one in runs_of(world, uid) if one.status.value == "failed")
+    return world, uid, [failed, *(host.name for host in workers if host.name != failed)]
+
+
+def set_backup_tag(world, name, value):
+    ask(world, commands.AssignTags(name, {"backup": value}))
+    world.tags[next(host.node_id for host in world.hosts if host.name == name)] = {"backup": value}
+
+
+def successes_after(world, uid, seconds):
+    world.run_for(seconds)
+    return [one.agent for one in runs_of(world, uid) if one.status.value == "success"]
+
+
+@pytest.mark.parametrize("conditions", [{}, {"needs": ("host0",)}], ids=["plain", "with a condition"])
+@pytest.mark.parametrize(("paused", "chosen"), [((), 1), ((1,), 2), ((1, 2), 0)])
+def test_a_retry_on_another_machine_avoids_paused_machines(conditions, paused, chosen):
+    world, uid, names = failed_on_one_of_three(retry_on="other", **conditions)
+    for index in paused:
+        pause_machine(world, names[index])
+    assert (successes_after(world, uid, 25), alerts(world)) == ([names[chosen]], [])
+
+
+@pytest.mark.parametrize("conditions", [{}, {"needs": ("host0",)}], ids=["plain", "with a condition"])
+def test_a_retry_whose_machine_has_lost_its_tag_waits_while_the_others_are_paused(conditions):
+    world, uid, (failed, *others) = failed_on_one_of_three(**conditions)
+    set_backup_tag(world, failed, "no")
+    for name in others:
+        pause_machine(world, name)
+    assert successes_after(world, uid, 25) == []
+    pause_machine(world, others[1], paused=False)
+    assert (successes_after(world, uid, 5), alerts(world)) == ([others[1]], [])
+
+
 # The lock of a retry
 
 

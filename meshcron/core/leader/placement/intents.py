@@ -158,7 +158,8 @@ class IntentBuilder:
             if named:
                 selected = self._named(node_id)
             elif attempt > 1 and not state.job.container:
-                selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)
+                rerun = self._for_rerun(state, pending_key, paused)
+                selected = rerun or self._for_retry(state, run_id, node_id, paused)
             else:
                 selected = self._selected(state, trigger, node_id, paused)
 
@@ -250,6 +251,10 @@ class IntentBuilder:
         """Whether a machine is known to match no longer, because its tags or the job's have changed."""
         return any(one.node_id == node_id and one.is_heard and not matches(job.tags, one) for one in self.candidates)
 
+    def must_move(self, job: Job, node_id: str) -> bool:
+        """Whether a retry has a choice of machines, and its previous machine has left or no longer matches."""
+        return lowest_count(job.tags) > 0 and (self.is_unmatched(job, node_id) or not self._alone(node_id))
+
     def selects_awaited(self, state: JobState) -> bool:
         """Whether a manual run would select a member whose first heartbeat may still arrive."""
         down = self._selected(state, "manual", "", {}).down if self.awaited else ()
@@ -299,17 +304,17 @@ class IntentBuilder:
         has_failed = any(one.failed for one in self._alone(late.lost.node_id))
         return self._other(state, late.run_id, late.lost.node_id, paused) if has_failed else None
 
-    def _for_retry(self, state: JobState, run_id: str, node_id: str) -> Selected:
+    def _for_retry(self, state: JobState, run_id: str, node_id: str, paused: Container[int]) -> Selected:
         """Select the machine for a retry: normally the one that ran the previous attempt.
 
         The least busy of the other matching machines is preferred if the job has `retry_on: other`, or if the previous
-        machine has left the cluster or no longer matches the job's tags.
+        machine has left the cluster or no longer matches the job's tags. A retry never moves to a paused machine.
         """
         same = [] if self.is_unmatched(state.job, node_id) else self._alone(node_id)
         stays = same and state.job.retry_on == "same"
-        return (None if stays else self._other(state, run_id, node_id)) or select(None, same, self._load)
+        return (None if stays else self._other(state, run_id, node_id, paused)) or select(None, same, self._load)
 
-    def _other(self, state: JobState, run_id: str, node_id: str, excluded: Container[int] = ()) -> Selected | None:
+    def _other(self, state: JobState, run_id: str, node_id: str, excluded: Container[int]) -> Selected | None:
         """Select the least busy online machine to replace `node_id` in a run; None if the job has no such choice.
 
         Another target of the same run is never chosen, because it would run twice.

@@ -247,7 +247,13 @@ class Obstacles:
             held = self._intents.held_of(state.job, wall_us)
         elif not held and starts_from_queue(state.job, run.trigger):
             held = self._intents.held_of(state.job, wall_us, tick_wall_us=run.scheduled_wall_us)
+        elif not any(held) and self._is_moving_retry(state, run):
+            held = self._intents.held_of(state.job, wall_us)
         return held[0] if held and all(held) else quiet
+
+    def _is_moving_retry(self, state: JobState, run: WaitingRun) -> bool:
+        """Whether a run is a retry that cannot stay on its machine. Tags do not apply to one that a user has named."""
+        return run.is_retry and not is_named_run(run.run_id) and self._intents.must_move(state.job, run.node_id)
 
     def _quiet(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Obstacle | None:
         """A retry and a queued run are part of a run that was allowed, so they wait only for a pause."""
