@@ -155,7 +155,7 @@ RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4
 
 LAST_RELEASE = RELEASES[-1]
 
-CI_RELEASE = R_AF91F863
+CI_RELEASE = R_DE51C23F
 """The release with which CI runs the long tests. Its older protocol makes them cover a real upgrade."""
 
 OUTDATED = [one for one in RELEASES if one.protocol < UNASKED]
