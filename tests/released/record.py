@@ -18,29 +18,33 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
-from uuid import UUID
+from unittest.mock import Mock, patch
 
 from meshcron import systemd
 from meshcron.cli.machine.boot import control, supervisor
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.health import Problem
+from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import PROTOCOL, Change
-from meshcron.runtime import volume
+from meshcron.runtime import crashes, volume
 from meshcron.runtime.credentials import new_key, write_private
 from meshcron.runtime.processes.container.inside import Inside
 from meshcron.runtime.processes.host import boot
 from meshcron.runtime.processes.host.table import ProcessStat
 from meshcron.runtime.recovery import marker
+from meshcron.runtime.reminders import watch
+from meshcron.runtime.reminders.schedule import ReminderSchedule
 from meshcron.store.files import directory
 from meshcron.version import RELEASE
 from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
 from tests.released.releases import OUTDATED
 from tests.released.sample import (
+    BOOT_ID,
     FLAGS,
+    LOW_DISK,
     MONDAY,
     SECRET,
     SLEPT_SECONDS,
@@ -150,9 +154,10 @@ def record(target: Path, work: Path) -> None:
     for agent in agents:  # nothing may name this machine or its paths
         claim(agent.directory, "")
         (agent.directory / "agent.json").unlink()
-        first_start = agent.directory / boot.BOOT_FILE
-        first_start.write_text(first_start.read_text().replace(boot.BOOT_ID.read_text().strip(), str(UUID(int=0))))
+        for file in (agent.directory / boot.BOOT_FILE, agent.directory / crashes.FILE):
+            file.write_text(file.read_text().replace(boot.BOOT_ID.read_text().strip(), BOOT_ID))
     _write_small_files(sample)
+    _write_neglected_files(sample / "neglected")
     with tarfile.open(target / f"data-{RELEASE}.tar.xz", "w:xz") as archive:
         for file in sorted(sample.iterdir()):
             archive.add(file, file.name)
@@ -424,6 +429,18 @@ def _write_small_files(sample: Path) -> None:
     (sample / "pool").mkdir()
     with on_pool(), patch.object(directory.DataDirectory, "_place", lambda _: nowhere):
         directory.DataDirectory(sample / "pool", "").identity(lambda: identity)
+
+
+def _write_neglected_files(data_dir: Path) -> None:
+    """Let the product write the files of a lasting problem, of five crashes in five hours, and of a retired machine."""
+    data_dir.mkdir()
+    schedule = ReminderSchedule()
+    schedule.observe([LOW_DISK], (), 0)
+    schedule.accepted(schedule.observe([LOW_DISK], (), DAY_US), DAY_US)
+    (data_dir / watch.FILE).write_bytes(schedule.encode())
+    for hour in range(6):
+        crashes.Crashes(data_dir, BOOT_ID).started(Instant(hour * HOUR_US, hour * HOUR_US))
+    marker.mark_retired(data_dir, Mock(is_retired=True))
 
 
 def main() -> None:

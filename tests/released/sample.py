@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+from uuid import UUID
 
 import msgspec
 from msgspec import Struct
@@ -25,6 +26,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.formats.entries import Entry, encode
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, PendingRow
+from meshcron.runtime.reminders.schedule import LastingProblem
 from meshcron.store.files import directory
 from meshcron.store.tables import Tables
 from tests.released.releases import R_AF03D821, RELEASED, Release
@@ -60,6 +62,12 @@ SECRET_OUTPUT = f"{hashlib.sha256(SECRET.encode()).hexdigest()}  -\n"
 
 MONDAY, TUESDAY, WEDNESDAY, THURSDAY = (f"2026-06-0{day}T02:00:00Z" for day in range(1, 5))
 """The past times for which jobs run, since 0.5.0."""
+
+BOOT_ID = str(UUID(int=0))
+"""Replaces the boot ID of the machine that records the samples."""
+
+LOW_DISK = LastingProblem("two", "disk", "the disk is almost full")
+"""The problem in the sample of `reminders.json`, since 0.8.0. It began at time 0, and was sent a day later."""
 
 
 Step = tuple[str, list[str]]
