@@ -223,5 +223,10 @@ EXCEPTIONS = {
     "missed run cleared by an older run": Citation(
         "web-ui.md", "The job stays on the list until you acknowledge it, or until a later run ends on that machine."
     ),
+    "missed run cleared by an older rollout": Citation(
+        "known-limits.md",
+        "A run is missed on all machines while an older rollout of its job continues | You get the alert, but a "
+        "machine of that rollout that starts later and succeeds clears the missed run",
+    ),
     "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
 }

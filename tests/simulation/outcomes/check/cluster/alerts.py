@@ -47,8 +47,21 @@ def _check_shown(report: JobReport, problem: Problem) -> None:
     elif not is_notified:
         report.violate("never", problem.task.time, problem.machine)
     for status in report.statuses:
-        if status.at > span.end and not status.needs_attention and not report.may_be_resolved(problem, status.at):
+        if status.at <= span.end or status.needs_attention or report.may_be_resolved(problem, status.at):
+            continue
+        if _is_cleared_by_rollout(report, problem, status.at):
+            report.verdict.allow("missed run cleared by an older rollout")
+        else:
             report.violate("green", problem.task.time, status.text)
+
+
+def _is_cleared_by_rollout(report: JobReport, problem: Problem, at: float) -> bool:
+    """Whether a task has started nowhere, and a step of an older rollout has begun and succeeded since it was due."""
+    task = problem.task
+    if task.legs or not report.job.has("max_parallel"):
+        return False
+    steps = (attempt for older in report.tasks if older.time < task.time for attempt in older.attempts)
+    return any(one.result == "success" and task.due.start <= one.process.at <= one.process.ended <= at for one in steps)
 
 
 def _check_no_report(report: JobReport) -> None:

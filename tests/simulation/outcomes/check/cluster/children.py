@@ -84,7 +84,10 @@ class Children:
                 ends = {leg.last.machine: leg.last.process.ended for leg in trigger.legs}
                 task.done = [one.machine for other in spare for one in other if one.at >= ends.get(one.machine, inf)]
             yield task.add(self._fleet, run)
-        may_be_unseen = (result.late_results() or not (triggers or spare)) and result.possible(inf) & self._wanted
+        if result.late_results():  # such as a failure on a sleeping machine, after a success on the others
+            may_be_unseen = self._was_wanted(result, inf)
+        else:
+            may_be_unseen = not (triggers or spare) and result.possible(inf) & self._wanted
         for run in [*spare, []] if may_be_unseen else spare:
             known = max((one.due.end for one in triggers), default=result.latest_end())
             latest = run[0].at if run else min(known, self._ended)
