@@ -12,7 +12,7 @@ from meshcron.formats.protocol import PROTOCOL, Change
 from tests.released.scenes_audit import ephemeral_records
 from tests.released.scenes_rounds import manual_failure, moved_loss, recovered_retry, scheduled_rounds
 from tests.released.scenes_times import edited_order, one_shots, past_run, skipped_rerun, two_parents, unstarted_loss
-from tests.released.scenes_years import kept_order, recovery_after_removal, repaired_receiver
+from tests.released.scenes_years import kept_order, recovery_after_removal, repaired_receiver, repeated_loss
 from tests.simulation import rooms, wake_scenes
 from tests.simulation.combinations import whole_log
 from tests.simulation.condition_scenes import finish
@@ -214,5 +214,5 @@ SCENES = (
     *(shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot, child_after_boot, backfills),
     *(taken_name, many_problems, two_parents, past_run, one_shots, ephemeral_records, skipped_rerun),
     *(unstarted_loss, edited_order, scheduled_rounds, recovered_retry, moved_loss, manual_failure),
-    *(kept_order, recovery_after_removal, repaired_receiver),
+    *(kept_order, recovery_after_removal, repaired_receiver, repeated_loss),
 )

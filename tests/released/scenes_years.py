@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from meshcron.domain.constants import DAY_US
 from meshcron.formats import entries
+from tests.released.scenes_times import lose_an_order
 from tests.simulation.combinations import whole_log
 from tests.simulation.scenes import led, put
 from tests.simulation.standalone_scenes import WORKERS, Site
@@ -46,3 +47,17 @@ def repaired_receiver():
     book.apply(entries.NoticeOutcome(second(60) + DAY_US, ((message.id, *address, "HTTP 404"),)))
     book.apply(entries.NoticeOutcome(second(120), (("", *address, ""),)))
     return book.log
+
+
+def repeated_loss():
+    """A run is lost before its start, and again while it catches up. Its rerun is given up, and then it succeeds."""
+    site = Site()
+    lose_an_order(site, on_lost="rerun")
+    put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.run(200)
+    site.lasts = 30
+    site.heal(10)
+    site.lasts = 0.01
+    site.cut_off(200)
+    site.heal(10)
+    return whole_log(led(site.world))

@@ -32,7 +32,7 @@ from tests.released.sample import (
 
 SAMPLE = sample_of("0.8.0", 11)
 
-EFFECTS = {"ORIGINS": "recovery_after_removal", "DATED_TESTS": "repaired_receiver"}
+EFFECTS = {"ORIGINS": "recovery_after_removal", "DATED_TESTS": "repaired_receiver", "REPEATED_LOSSES": "repeated_loss"}
 """Changes of protocol 11, each with the scenario in `scenes_years.py` whose log depends on it."""
 
 OUTSIDE_THE_CATALOG = {"PROBLEM_REPORTS", "KEPT_ORDER"}
