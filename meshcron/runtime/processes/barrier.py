@@ -135,7 +135,9 @@ class Barriers:
         """Prepare an execution's directory for a process that waits at `barrier`. Raises OSError."""
         opens_us = -(-barrier.opens_boot_us // GRID_US) * GRID_US
         pipe = self._pipes.get(opens_us) or self._create(opens_us)
-        wait = Wait(opens_us, self._wall_clock_us() + opens_us - boot_us(), pipe.timer.late_us)
+        # The wall clock is read last, so that a delay between the two readings cannot date a start before its time.
+        remaining_us = opens_us - boot_us()
+        wait = Wait(opens_us, self._wall_clock_us() + remaining_us, pipe.timer.late_us)
         with ExitStack() as stack, ExitStack() as on_error:
             status = os.open(f"{directory}/status", os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
             stack.callback(os.close, status)

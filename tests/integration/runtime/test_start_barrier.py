@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import signal
+import time
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -262,6 +263,25 @@ def test_a_waiting_command_starts_even_if_its_agent_has_exited(play: Play, adopt
         assert started.started_boot_us > at.opens_boot_us
         successor.processes.close()
 
+    play(scenario)
+
+
+def test_the_recorded_opening_is_not_before_the_due_time_if_the_agent_is_preempted(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The agent reads two clocks to convert the time. After a restart, the result is the execution's start time."""
+
+    def delayed_boot_us() -> int:
+        time.sleep(0.02)
+        return boot_us()
+
+    async def scenario(stage: Stage) -> None:
+        due_us, at = wall_us() + 300_000, barrier(0.3)
+        await stage.output("true", "a", barrier=at)
+        _, _, _, opens_wall_us = status(stage)[0].split()
+        assert int(opens_wall_us) >= due_us
+
+    monkeypatch.setattr("meshcron.runtime.processes.barrier.boot_us", delayed_boot_us)
     play(scenario)
 
 
