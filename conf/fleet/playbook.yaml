@@ -63,9 +63,10 @@
       changed_when: false
       check_mode: false
 
+    # The state is unknown while an agent moves to another cluster. It keeps its old configuration there.
     - name: Restart the agent
       ansible.builtin.systemd: {name: meshcron, state: restarted}
-      when: config.stdout is search('"needs_(restart|reload)"')
+      when: config.stdout | from_json | selectattr('state', 'in', ['needs_restart', 'needs_reload', 'unknown']) | list != []
 
     - name: Wait until the agent is ready
       ansible.builtin.command: meshcron status

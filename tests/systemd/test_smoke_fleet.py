@@ -17,17 +17,23 @@ CONFIG = 'http = "0.0.0.0:8080"\napi_names = ["cron.example.org", "db1.example.o
 BALANCER = "http://cron.example.org:8080"
 
 
+def server_with_playbook(machines):
+    """A server whose agent is running, and which is also the control machine. The inventory is missing."""
+    server = machines.add(*machines.package_layers, ansible_and_haproxy())
+    server.run("cp -r /src/conf/fleet fleet && touch fleet/meshcron.deb")
+    server.run("/opt/meshcron/bin/meshcron key new --file fleet/cluster.key")
+    server.run("install -D -m 600 -t /etc/meshcron fleet/cluster.key")
+    server.run(f"{INSTALL} && ln -s /opt/meshcron/bin/meshcron /usr/bin/meshcron")  # as the package does
+    write(server, "fleet/jobs.yaml", blocks("Install the servers", "yaml")[1])
+    return server
+
+
 def test_check_mode_reports_the_differences_and_changes_nothing(machines):
     """db1 is a new server. db2 has an agent, and is also the control machine."""
-    db1, db2 = machines.add(), machines.add(*machines.package_layers, ansible_and_haproxy())
+    db1, db2 = machines.add(), server_with_playbook(machines)
     write(db1, ".ssh/authorized_keys", db2.run("ssh-keygen -q -N '' -f ~/.ssh/id_rsa && cat .ssh/id_rsa.pub"))
     db1.run("systemctl start ssh")
     write(db2, ".ssh/config", f"HostName {db1.address}\nStrictHostKeyChecking accept-new\n")
-    db2.run("cp -r /src/conf/fleet fleet && touch fleet/meshcron.deb")
-    db2.run("/opt/meshcron/bin/meshcron key new --file fleet/cluster.key")
-    db2.run("install -D -m 600 -t /etc/meshcron fleet/cluster.key")
-    db2.run(f"{INSTALL} && ln -s /opt/meshcron/bin/meshcron /usr/bin/meshcron")  # as the package does
-    write(db2, "fleet/jobs.yaml", blocks("Install the servers", "yaml")[1])
     write(db2, "fleet/inventory.yaml", "meshcron: {hosts: {db1: {}, db2: {ansible_connection: local}}}")
 
     output = db2.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml --check", timeout=280)
@@ -40,6 +46,18 @@ def test_check_mode_reports_the_differences_and_changes_nothing(machines):
     assert db1.attempt("test -e /etc/meshcron").returncode == 1
     assert db2.attempt("test -e /etc/meshcron/conf.d/fleet.toml").returncode == 1
     assert db2.json("meshcron ls --json") == []
+
+
+def test_the_playbook_activates_the_configuration_of_an_agent_that_does_not_report_its_own(machines):
+    """An agent has no `agent.json` while it leaves its own cluster for that of a server which was restarted before."""
+    server = server_with_playbook(machines)
+    inventory = "meshcron: {hosts: {db1: {ansible_connection: local}}, vars: {meshcron_config: {slots: 7}}}"
+    write(server, "fleet/inventory.yaml", inventory)
+    server.run("rm /var/lib/meshcron/agent.json")
+
+    server.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml", timeout=280)
+
+    assert server.json("meshcron config get slots --json")["in_use"] == 7
 
 
 def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_until_that_stops(machines):
