@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from pathlib import Path
@@ -18,6 +19,9 @@ VOTERS = 3
 
 TOGETHER_SECONDS = 120.0
 """The timeout for all agents to start and form a cluster. Thirty interpreters on two busy cores need most of it."""
+
+STARTS_PER_SECOND = 30
+"""The most starts of the job on all agents. With 50 a second, the agents need more than two cores of a 2 GHz Xeon."""
 
 IDLE_SECONDS = 3.0
 LATE_US = 5 * SECOND_US
@@ -38,11 +42,9 @@ def idle_share(agents: list[MeshAgent]) -> float:
     return (cpu_seconds(agents) - before) / IDLE_SECONDS / len(agents)
 
 
-def many_scenario(
-    directory: Path, count: int, seconds: int, stalls: Stalls, ledger: str, *, everywhere_seconds: int = 1
-) -> None:
-    """Form a cluster of `count` agents, and run one job on any agent every second, and one on all agents every
-    `everywhere_seconds`. Asserts that the leader stays, and that no tick is missing, duplicated or too late."""
+def many_scenario(directory: Path, count: int, seconds: int, stalls: Stalls, ledger: str) -> None:
+    """Form a cluster of `count` agents, and run one job on any agent every second, and one on all agents as often as
+    STARTS_PER_SECOND allows. Asserts that the leader stays, and that no tick is missing, duplicated or too late."""
     names = [f"agent-{number:02}" for number in range(1, count + 1)]
     cluster = RealCluster(directory, names, ledger=ledger)
     for agent in cluster.agents[VOTERS:]:
@@ -62,7 +64,7 @@ def many_scenario(
         rest = [agent for agent in cluster.agents if agent is not leader]
         print(f"idle: leader {idle_share([leader]):.1%}, each other one {idle_share(rest):.1%} of a core")
         print(f"memory: leader {leader.rss_bytes >> 20} MiB, others at most {max(one.rss_bytes for one in rest) >> 20}")
-        watch = Watch(cluster, "many", everywhere_seconds=everywhere_seconds)
+        watch = Watch(cluster, "many", everywhere_seconds=math.ceil(count / STARTS_PER_SECOND))
         watch.begin()
         watch.wait_for_more(seconds)
         found = watch.end(stalls.during_us, disable=True)
@@ -87,7 +89,5 @@ def test_thirty_agents_run_every_tick_for_a_minute(directory: Path, stalls: Stal
 
 @pytest.mark.named
 def test_fifty_agents_run_every_tick_for_five_minutes(directory: Path, stalls: Stalls, ledger: str) -> None:
-    """The job on all agents runs every 4 seconds: at 2 seconds, the agents saturate two cores of a 2 GHz Xeon.
-    MESHCRON_SOAK_SECONDS changes the duration of this soak test."""
-    seconds = int(os.environ.get("MESHCRON_SOAK_SECONDS", "300"))
-    many_scenario(directory, 50, seconds, stalls, ledger, everywhere_seconds=4)
+    """MESHCRON_SOAK_SECONDS changes the duration of this soak test."""
+    many_scenario(directory, 50, int(os.environ.get("MESHCRON_SOAK_SECONDS", "300")), stalls, ledger)
