@@ -223,3 +223,23 @@ class DamagedStore(StartRefused):
     """The database or its log is damaged. Nothing was overwritten. The remedy is `meshcron recover --salvage`."""
 
     code = "damaged_store"
+
+
+ERROR_CHARS_MAX = 200
+"""The length of an error's description. It must fit into a status line, and into the reason of a run."""
+
+
+def error_words(error: BaseException) -> str:
+    """Describe an unexpected error in one short line, such as "OverflowError: date value out of range".
+
+    The message of one of meshcron's own errors needs no class name.
+    """
+    message = " ".join(str(error).split())
+    if not message:
+        line = type(error).__name__
+    elif isinstance(error, MeshcronError):
+        line = message
+    else:
+        line = f"{type(error).__name__}: {message}"
+    line = line.encode("utf-8", "backslashreplace").decode()  # a lone surrogate could not be stored or sent
+    return line if len(line) <= ERROR_CHARS_MAX else f"{line[: ERROR_CHARS_MAX - 3]}..."

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from meshcron import systemd
+from meshcron import containment, systemd
 from meshcron.api.connection_limit import CONNECTIONS_MAX
 from meshcron.api.routes import make_ping_app
 from meshcron.api.server import ApiServer, close_server, listen, serve_on
@@ -89,6 +89,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
     _stop_interning()
+    containment.is_enabled = True
     open_standard_streams()
     configure_logs(config.log_level, config.log_format)
     for warning in wiring.start_warnings(config):

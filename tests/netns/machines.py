@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.runtime.credentials import new_key
+from tests import internal_errors
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import environment, wait_for
 from tests.integration.mesh.real_cluster import ETCD_MEMBERS
@@ -77,7 +78,7 @@ class Machine:
         self.directory = directory / name
         self._network = network
         self._key = key
-        self._log = directory / f"{name}.log"
+        self._log = internal_errors.watch(directory / f"{name}.log")
         self._process: subprocess.Popen[bytes] | None = None
         self.module = REAL_LEASE
         """The module to run as the agent."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from tests import internal_errors
 from tests.ports import HERE, free_ports
 from tests.unit.api.api_client import Client
 
@@ -101,7 +102,7 @@ class RealAgent:
         self.directory = directory
         self.flags = flags
         self._before = before
-        self._log = log or directory.with_suffix(".log")
+        self._log = internal_errors.watch(log or directory.with_suffix(".log"))
         self.process: subprocess.Popen[bytes] | None = None
         self.module = "meshcron"
         """The module that the next start runs."""

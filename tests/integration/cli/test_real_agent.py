@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests import internal_errors
 from tests.integration.agent.real_agent import reserved_ports
 
 START_SECONDS = 20.0
@@ -58,7 +59,7 @@ def cli(directory: Path) -> Cli:
 def agent(directory: Path, cli: Cli) -> Iterator[subprocess.Popen[bytes]]:
     """The agent that all tests of this module share. It must exit with code 0 on SIGTERM."""
     flags = ["--name", "one", "--bind", "127.0.0.1", "--no-mdns"]
-    log = directory.with_suffix(".log")
+    log = internal_errors.watch(directory.with_suffix(".log"))
     with log.open("wb") as stream:
         process = subprocess.Popen(
             [sys.executable, "-m", "meshcron", "up", *flags, *reserved_ports()],
