@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_FAILURES, SECOND_US
 from meshcron.domain.model import Job, has_tags
+from meshcron.domain.moments import moment_of
 
 UNKNOWN_USER = "somebody"
 """The stored name of a user who has a machine's local token and reported no Unix user."""
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Paused(Struct, frozen=True, omit_defaults=True):
@@ -83,5 +81,5 @@ def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:
 
 def time_words(wall_us: int) -> str:
     """Format a time as `2030-01-31 14:00 UTC`, with seconds if they are not zero."""
-    moment = _EPOCH + timedelta(seconds=min(wall_us, INDEFINITE_US) // SECOND_US)
+    moment = moment_of(wall_us // SECOND_US)
     return moment.strftime("%Y-%m-%d %H:%M:%S UTC" if moment.second else "%Y-%m-%d %H:%M UTC")

@@ -7,11 +7,12 @@ neither, because deadlines and catch-up depend on it.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Protocol
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Job
+from meshcron.domain.moments import moment_of
 
 SCHEDULED_AT = "MESHCRON_SCHEDULED_AT"
 
@@ -40,7 +41,7 @@ class Run(Protocol):
 
 def time_variable(wall_us: int) -> dict[str, str]:
     """The variable that gives a process its time."""
-    return {SCHEDULED_AT: datetime.fromtimestamp(wall_us // SECOND_US, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")}
+    return {SCHEDULED_AT: moment_of(wall_us // SECOND_US).strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def as_of_us(env: Variables) -> int:

@@ -11,6 +11,7 @@ from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.core.schedule.words import joined
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.model import Execution
+from meshcron.domain.moments import moment_of, unix_seconds_of
 from meshcron.domain.run_variables import as_of_us, logical_us
 from meshcron.formats.pending import ParentRun, WaitingRun
 
@@ -72,7 +73,7 @@ class JobRounds(ParentOrder):
         if not (ticks := self._example()):
             return "Runs when each parent has triggered it since its last start"
         at, last = ticks.pop()
-        others = [f"{name} of {_relative(time.astimezone(at.tzinfo), at)}" for time, name in ticks]
+        others = [f"{name} of {_relative(moment_of(unix_seconds_of(time), at.tzinfo), at)}" for time, name in ticks]
         others += [f"a run of {name} since the previous round" for name in sorted(map(self._name, self.frequent))]
         example = "for example " if 2 * self.rounds.interval_us <= DAY_US else ""
         zone = f" {at.tzinfo}" if any(time.tzinfo != at.tzinfo for time, _ in ticks) else ""
@@ -87,7 +88,7 @@ class JobRounds(ParentOrder):
             if times := self.times(at_us):
                 names = map(self._name, self.roots.keys() - self.frequent)
                 ticks = sorted(max((tick, name, root) for root, tick in times[name].items()) for name in names)
-                return [(datetime.fromtimestamp(tick // SECOND_US, zones[root]), name) for tick, name, root in ticks]
+                return [(moment_of(tick // SECOND_US, zones[root]), name) for tick, name, root in ticks]
         return []
 
     def _name(self, uid: int) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import datetime, time
 from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
@@ -11,6 +11,7 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.counts import DAYS_MAX, Outcomes, outcomes
 from meshcron.domain.constants import DAY_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
+from meshcron.domain.moments import moment_of, unix_seconds_of
 from meshcron.pacing import batches, paced
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.health.status import JobStatus
@@ -201,5 +202,5 @@ class StatsHandler(Handler):
 
 def midnight_us(now_us: int) -> int:
     """When the day began, in the time zone of this machine."""
-    today = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone().date()
-    return int(datetime(today.year, today.month, today.day).astimezone().timestamp()) * SECOND_US
+    today = moment_of(now_us // SECOND_US, None).date()
+    return unix_seconds_of(datetime.combine(today, time())) * SECOND_US

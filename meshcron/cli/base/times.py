@@ -10,7 +10,9 @@ from pathlib import Path
 
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.domain.moments import moment_of, unix_seconds_of
 from meshcron.text import durations
+from meshcron.text.times import WALL_US_MAX
 from meshcron.text.times import instant_us as parse_instant
 
 _DATE = re.compile(r"\d{4}-")
@@ -48,15 +50,16 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
     if span_us is not None:
         return iso(max(0, now_us + (span_us if ahead else -span_us)))
     here = UTC if utc else None
-    now = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone(here)
-    try:
+    now = moment_of(now_us // SECOND_US, here)
+    with suppress(ValueError, OverflowError):
         moment = day_and_time(text, now, ahead=ahead)
         if moment.tzinfo is None:
-            moment = moment.replace(tzinfo=here).astimezone(here)
-        return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
-    except (ValueError, OverflowError):
-        message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
-        raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE) from None
+            moment = moment.replace(tzinfo=here)
+        instant_us = unix_seconds_of(moment) * SECOND_US + moment.microsecond
+        if instant_us <= WALL_US_MAX:
+            return iso(instant_us)
+    message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
+    raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE)
 
 
 def day_and_time(text: str, now: datetime, *, ahead: bool) -> datetime:
@@ -124,12 +127,11 @@ def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
 
 def local(instant_us: int, zone: str = "") -> datetime:
     """Convert a timestamp to a time zone; "" means the local one."""
-    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
     if not zone:
-        return moment.astimezone()
+        return moment_of(instant_us // SECOND_US, None)
     from zoneinfo import ZoneInfo  # noqa: PLC0415 - most commands print only the terminal's time
 
-    return moment.astimezone(ZoneInfo(zone))
+    return moment_of(instant_us // SECOND_US, ZoneInfo(zone))
 
 
 def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> str:
@@ -142,11 +144,11 @@ def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> s
 
 def absolute(instant_us: int, *, utc: bool) -> str:
     """`2026-01-31 14:05:00` in local time. `...Z` in UTC, which is also used if the local year is out of range."""
-    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
-    if not utc:
-        with suppress(OverflowError):
-            return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
-    return f"{moment:%Y-%m-%d %H:%M:%S}Z"
+    unix_seconds = instant_us // SECOND_US
+    local_moment = moment_of(unix_seconds, None)
+    if utc or unix_seconds_of(local_moment) != unix_seconds:
+        return f"{moment_of(unix_seconds):%Y-%m-%d %H:%M:%S}Z"
+    return f"{local_moment:%Y-%m-%d %H:%M:%S}"
 
 
 def short(instant_us: int, now_us: int, *, utc: bool) -> str:
@@ -167,6 +169,6 @@ def relative(instant_us: int, now_us: int) -> str:
 
 def iso(instant_us: int) -> str:
     """An instant as the API writes it."""
-    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
+    moment = moment_of(instant_us // SECOND_US)
     fraction = f".{instant_us % SECOND_US:06d}" if instant_us % SECOND_US else ""
     return f"{moment:%Y-%m-%dT%H:%M:%S}{fraction}Z"

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from http import HTTPStatus
 from typing import Any
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.jobs.jobs import find_job, get_job
+from meshcron.domain.moments import moment_of
 
 EXECUTION_ID = re.compile(r"\d{10,21}-.+")
 """The form of an execution's id: its second, its number and its agent."""
@@ -71,7 +72,7 @@ def job_of_any(client: Client, execution_id: str) -> str:
     """The name of the job that has an execution with this id. Raises Failure unless exactly one job has it."""
     names: list[str] = []
     with suppress(ValueError, OverflowError):  # its digits are not a time
-        due = datetime.fromtimestamp(int(execution_id.partition("-")[0][:-INDEX_DIGITS]), UTC)
+        due = moment_of(int(execution_id.partition("-")[0][:-INDEX_DIGITS]))
         names = sorted(_jobs_with(client, execution_id, due.isoformat()))
     if len(names) > 1:
         message = f"the jobs {', '.join(names)} each have an execution {execution_id}"

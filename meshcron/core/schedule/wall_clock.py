@@ -8,12 +8,13 @@ are skipped (a gap, in spring), and some occur twice (an overlap, in autumn).
 from __future__ import annotations
 
 import re
-from datetime import date, datetime, tzinfo
+from datetime import date, tzinfo
 from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 from zoneinfo import ZoneInfo
 
 from meshcron.core.schedule.cron import SHOWN_CHARACTERS_MAX
+from meshcron.domain.moments import moment_of
 from meshcron.errors import InvalidSchedule
 
 DAY_S = 86_400
@@ -78,8 +79,8 @@ class WallClock:
         self.zone = zone
 
     def offset(self, instant: int) -> int:
-        """Return the UTC offset in seconds at a Unix time, which must lie in the years 1 to 9998."""
-        offset = datetime.fromtimestamp(instant, self.zone).utcoffset()
+        """Return the UTC offset in seconds at a Unix time."""
+        offset = moment_of(instant, self.zone).utcoffset()
         return 0 if offset is None else offset.days * DAY_S + offset.seconds
 
     def reading(self, instant: int) -> int:
@@ -88,7 +89,7 @@ class WallClock:
 
     def text(self, instant: int) -> str:
         """Format a Unix time as RFC 3339 with the offset of this zone, such as `2030-01-31T02:00:00+01:00`."""
-        return datetime.fromtimestamp(instant, self.zone).isoformat()
+        return moment_of(instant, self.zone).isoformat()
 
     def near(self, reading: int) -> OffsetChange:
         """Return the UTC offsets a day before and after a local time, and the Unix time at which they change.

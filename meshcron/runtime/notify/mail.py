@@ -9,7 +9,6 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from datetime import UTC, datetime
 from email.errors import MessageError
 from email.headerregistry import Address
 from email.message import EmailMessage
@@ -21,6 +20,7 @@ import structlog
 from msgspec import Struct
 
 from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.moments import moment_of
 from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, is_permanent_smtp, sendmail, smtp
@@ -158,7 +158,7 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
     mail["From"] = Address("meshcron", addr_spec=known or default_sender(user, [one.address for one in to], agent))
     mail["To"] = [Address(one.name, addr_spec=one.address) for one in to]
     mail["Subject"] = rendered.title
-    mail["Date"] = format_datetime(datetime.fromtimestamp(progress.wall_us // SECOND_US, UTC))
+    mail["Date"] = format_datetime(moment_of(progress.wall_us // SECOND_US))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
     mail.set_content(rendered.text)

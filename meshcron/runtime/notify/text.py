@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, tzinfo
 from types import MappingProxyType
 from urllib.parse import quote
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -17,6 +17,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of, last_steps
 from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
 from meshcron.domain.model import Status
+from meshcron.domain.moments import moment_of
 from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, and_more, reason_of, reworded
 from meshcron.domain.results import warning_words
@@ -525,7 +526,7 @@ def plain(line: str) -> str:
 
 def stamp(wall_us: int, zone: tzinfo) -> str:
     """Format a time such as `Fri 18 Dec, 02:00 CET`."""
-    local = datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(zone)
+    local = moment_of(wall_us // SECOND_US, zone)
     return f"{local:%a} {local.day} {local:%b, %H:%M} {local.tzname()}"
 
 

@@ -10,12 +10,12 @@ import hmac
 import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import last_steps
 from meshcron.domain.model import Status
+from meshcron.domain.moments import moment_of
 from meshcron.domain.notices import MACHINE_EVENTS, Notice, Receiver
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.connections import place
@@ -148,7 +148,7 @@ def _body(draft: Draft) -> dict[str, object]:
 
 def _time(wall_us: int) -> str | None:
     """Format an instant as RFC 3339, or return None for 0 (unknown)."""
-    return f"{datetime.fromtimestamp(wall_us // SECOND_US, UTC):%Y-%m-%dT%H:%M:%SZ}" if wall_us else None
+    return f"{moment_of(wall_us // SECOND_US):%Y-%m-%dT%H:%M:%SZ}" if wall_us else None
 
 
 def _notice(notice: Notice, url: str) -> dict[str, object]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable
-from datetime import UTC, datetime
 from typing import Literal, NamedTuple, cast
 
 from msgspec.structs import replace
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, may_run_as
+from meshcron.domain.moments import moment_of
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.protocol import Change
@@ -115,7 +115,7 @@ class ImportPlan:
         crontab.refuse_anacrontab(text)
         self._job_cache = job_cache
         self._service = service = job_cache.service
-        self._year = datetime.fromtimestamp(now_us // SECOND_US, UTC).year
+        self._year = moment_of(now_us // SECOND_US).year
         self._text = text.encode(errors="replace").decode()
         self._origin = _origin(service, body, own_agent)
         self._environment = CronEnvironment(body.get("environment"), self._origin.dialect, service.receivers())

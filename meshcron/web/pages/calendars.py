@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
 from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, ClassVar
 
 from msgspec import Struct
 
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.moments import moment_of
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.service.reads.calendars import calendar_json
 from meshcron.service.schema import fields
@@ -66,7 +67,7 @@ class CalendarsPage(Page):
     def _show(
         self, texts: Mapping[str, str], wrong: Mapping[str, object] = MappingProxyType({}), warnings: Sequence[str] = ()
     ) -> None:
-        today = datetime.fromtimestamp(self.context.wall_clock_us() / 1_000_000, UTC).date().isoformat()
+        today = moment_of(self.context.wall_clock_us() // SECOND_US).date().isoformat()
         users = self.context.calendars.users()
         known: list[Any] = [calendar_json(one, users) for one in self.context.calendars.all()]
         found = [

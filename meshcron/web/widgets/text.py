@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import UTC, datetime, tzinfo
+from datetime import datetime, tzinfo
 
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Job
+from meshcron.domain.moments import moment_of, unix_seconds_of
 from meshcron.domain.pauses import Paused, author
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import printable
@@ -35,12 +36,12 @@ class Times:
 
     def local(self, wall_us: int) -> datetime:
         """An instant as this zone's clocks show it."""
-        return datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(self._zone)
+        return moment_of(wall_us // SECOND_US, self._zone)
 
     def instant(self, text: str) -> int:
         """The instant of `2030-01-31T14:00` by this zone's clocks, as a browser sends it. Raises ValueError."""
         moment = datetime.fromisoformat(text).replace(tzinfo=self._zone)
-        return int(moment.timestamp()) * SECOND_US
+        return unix_seconds_of(moment) * SECOND_US
 
     def clock(self, wall_us: int, *, seconds: bool = False) -> str:
         """`03:12`, or `03:12:40`."""

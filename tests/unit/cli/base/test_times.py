@@ -141,3 +141,11 @@ def test_a_past_time_is_refused_where_a_future_time_is_expected() -> None:
     """`--starts-at "2 days ago"` must not be read as "in 2 days"."""
     with pytest.raises(Failure, match="is not a time"):
         times.instant("--starts-at", "2 days ago", NOON_US, ahead=True)
+
+
+@pytest.mark.usefixtures("any_time_t")
+@pytest.mark.parametrize("here", ["Europe/Berlin"], indirect=True)
+def test_a_local_time_after_2038_can_be_typed_and_is_shown(here: str) -> None:
+    typed = times.instant("--until", "2099-07-01 12:00", NOON_US, ahead=True)
+    assert typed == "2099-07-01T10:00:00Z"
+    assert times.absolute(times.read(typed) or 0, utc=False) == "2099-07-01 12:00:00"
