@@ -12,12 +12,14 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+import yaml
 
 from tests import verdict
+from tests.selection import MAIN_FEATURES
 
 ROOT = Path(__file__).parents[2]
 
-UNIT_TESTS = """
+TESTS_OF_EACH_COST = """
 import hypothesis.strategies, pytest
 def test_cheap(): pass
 @pytest.mark.expensive
@@ -33,13 +35,16 @@ def skipped(reason):
     return f'<skipped message="{reason}"/>'
 
 
-@pytest.mark.slow
-def test_the_default_and_the_rest_together_run_each_quick_test_once(tmp_path):
-    main_features = re.findall(r"(?m)^ +(tests/\S+\.py)(?:::(\w+))?$", (ROOT / "scripts/test").read_text())
-    files = {file: f"def {name or 'test_feature'}(): pass" for file, name in main_features}
-    files |= {f"tests/{name}/test_more.py": "def test_more(): pass" for name in ("simulation", "released")}
+@pytest.fixture
+def checkout(tmp_path):
+    """Has the main features, and a test of each cost among the unit tests, those of the runtime and the simulation."""
+    files = {}
+    for feature in MAIN_FEATURES:
+        file, _, function = feature.partition("::")
+        files[file] = f"def {function or 'test_feature'}(): pass\ndef test_neighbor(): pass"
+    files |= {f"tests/{name}/test_more.py": "def test_more(): pass" for name in ("integration", "released")}
+    files |= {f"tests/{name}/test_it.py": TESTS_OF_EACH_COST for name in ("unit", "unit/runtime", "simulation")}
     files |= {
-        "tests/unit/test_it.py": UNIT_TESTS,
         "tests/conftest.py": "pytest_plugins = ['tests.selection']",
         "scripts/venv": "#!/bin/sh\necho bin",
         "bin/python": f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"',
@@ -49,20 +54,62 @@ def test_the_default_and_the_rest_together_run_each_quick_test_once(tmp_path):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    for name in "pyproject.toml", "scripts/test", "tests/selection.py", "tests/verdict.py":
+    for name in "pyproject.toml", "scripts/test", "tests/main_features.txt", "tests/selection.py", "tests/verdict.py":
         shutil.copy(ROOT / name, tmp_path / name)
+    return tmp_path
 
-    def names(*options):
-        reports = tmp_path / f"reports{''.join(options)}"
-        variables = {"PATH": os.environ["PATH"], "REPORTS": str(reports)}
-        printed = subprocess.check_output([tmp_path / "scripts/test", *options], env=variables, text=True)
-        found = [case.get("name") for report in reports.iterdir() for case in ET.parse(report).iter("testcase")]
-        assert re.fullmatch(rf"PASSED: {len(found)} passed in \d+ s\. .*--all.*", printed.splitlines()[-1])
-        return sorted(found)
 
-    rest = names("--rest")
-    assert rest == ["test_expensive", "test_more", "test_more", "test_property"]
-    assert sorted(names() + rest) == names("--all")
+def executed_tests(checkout, *options):
+    """Run `scripts/test`, and return the module and the name of each test that it has run."""
+    reports = checkout / f"reports{''.join(options)}"
+    variables = {"PATH": os.environ["PATH"], "REPORTS": str(reports)}
+    printed = subprocess.check_output([checkout / "scripts/test", *options], env=variables, text=True)
+    cases = [case for report in reports.iterdir() for case in ET.parse(report).iter("testcase")]
+    assert re.fullmatch(rf"PASSED: {len(cases)} passed in \d+ s\. .*--all.*", printed.splitlines()[-1])
+    return sorted(f"{case.get('classname')}::{case.get('name')}" for case in cases)
+
+
+def collected_tests(checkout, *options):
+    command = [checkout / "scripts/test", "--collect-only", "--quiet", *options]
+    printed = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
+    return {line for line in printed.splitlines() if "::" in line}
+
+
+@pytest.mark.slow
+def test_the_default_and_the_rest_together_run_each_quick_test_once(checkout):
+    rest = executed_tests(checkout, "--rest")
+    assert rest == [
+        "tests.integration.test_more::test_more",
+        "tests.released.test_more::test_more",
+        "tests.simulation.test_it::test_cheap",
+        "tests.simulation.test_it::test_expensive",
+        "tests.simulation.test_it::test_property",
+        "tests.simulation.test_leader_crashes::test_neighbor",
+        "tests.unit.runtime.test_it::test_expensive",
+        "tests.unit.runtime.test_it::test_property",
+        "tests.unit.test_it::test_expensive",
+        "tests.unit.test_it::test_property",
+    ]
+    assert sorted(executed_tests(checkout) + rest) == executed_tests(checkout, "--all")
+
+
+@pytest.mark.slow
+def test_the_newest_lane_leaves_out_only_simulations_and_expensive_unit_tests(checkout):
+    """It keeps the simulated cluster of the default selection, the tests of the runtime and those with Hypothesis."""
+    assert collected_tests(checkout) - collected_tests(checkout, "--newest-lane") == {
+        "tests/simulation/test_it.py::test_cheap",
+        "tests/simulation/test_it.py::test_expensive",
+        "tests/simulation/test_leader_crashes.py::test_neighbor",
+        "tests/unit/test_it.py::test_expensive",
+    }
+
+
+def test_pull_requests_run_all_quick_tests_on_the_python_of_the_newest_lane():
+    """No other place runs the tests that the lane leaves out on that Python."""
+    [version] = re.findall(r"(?m)^version=(.+)$", (ROOT / ".ci/newest-python").read_text())
+    job = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())["jobs"]["test"]
+    assert version in job["strategy"]["matrix"]["python"]
+    assert {"run": "scripts/test --all"} in job["steps"]
 
 
 @pytest.mark.parametrize("arguments", [["--all", "-x"], ["tests/unit", "--all"], ["--all", "--rest"]])
