@@ -151,7 +151,27 @@ R_DE51C23F = Release(
 )
 """Version 0.7.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC, R_AF91F863, R_DE51C23F)
+R_C02FFA9B = Release(
+    commit="c02ffa9b",
+    protocol=11,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2027-01-01T11:50:45Z",
+    needs_namespace=True,
+)
+"""Version 0.8.0."""
+
+RELEASES = (
+    R_480D0A9,
+    R_8034C91,
+    R_AF03D821,
+    R_4B78B09E,
+    R_47544F77,
+    R_CC49A8D4,
+    R_3BABC4DC,
+    R_AF91F863,
+    R_DE51C23F,
+    R_C02FFA9B,
+)
 
 LAST_RELEASE = RELEASES[-1]
 

@@ -18,6 +18,7 @@ from tests.released.releases import (
     R_47544F77,
     R_AF03D821,
     R_AF91F863,
+    R_C02FFA9B,
     R_CC49A8D4,
     R_DE51C23F,
     OldAgent,
@@ -27,6 +28,7 @@ from tests.released.releases import (
 from tests.released.upgraded import (
     assert_ephemeral_job_is_remembered,
     assert_health_is_kept,
+    assert_pairings_are_kept,
     assert_past_times_are_kept,
     assert_rounds_are_kept,
     known_part,
@@ -98,6 +100,9 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         if release == R_DE51C23F:
             assert_health_is_kept(agent, "dump", "right", "south", "publish")
             assert_rounds_are_kept(agent)
+        if release == R_C02FFA9B:
+            assert_health_is_kept(agent, "probe", "report", "merge")
+            assert_pairings_are_kept(agent)
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})

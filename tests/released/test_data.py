@@ -31,7 +31,6 @@ from tests.released.releases import (
     R_AF03D821,
     R_AF91F863,
     R_CC49A8D4,
-    R_DE51C23F,
     RELEASES,
     Release,
     releases_since,
@@ -188,7 +187,7 @@ def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release,
         assert [one.name for one in tmp_path.glob("*/set-aside*")] == []
 
 
-@pytest.mark.parametrize("release", [R_8034C91, R_3BABC4DC, R_AF91F863, R_DE51C23F], indirect=True, ids=str)
+@pytest.mark.parametrize("release", [R_8034C91, *releases_since(R_3BABC4DC)], indirect=True, ids=str)
 @pytest.mark.parametrize(
     ("token", "read", "write"), [("reader", 200, 403), ("deploy", 200, 200), ("revoked", 401, 401)]
 )

@@ -14,7 +14,15 @@ from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import run, why_not
 from tests.released.releases import R_DE51C23F
-from tests.released.upgraded import UpgradedAgent, assert_health_is_kept, assert_rounds_are_kept, stopped_agents
+from tests.released.upgraded import (
+    WAIT_SECONDS,
+    UpgradedAgent,
+    assert_health_is_kept,
+    assert_rounds_are_kept,
+    stopped_agents,
+    successful_times,
+    wait_for_successes,
+)
 
 VOTER_FLAGS = ["--gate-port", "8946", "--mesh-port", "8947", "--pub-port", "8948"]
 
@@ -32,9 +40,6 @@ table inet firewall {
 }
 """
 """The machine `branch` accepts no connections."""
-
-WAIT_SECONDS = 60
-"""The timeout of each wait, which includes the return of `branch` on a busy machine."""
 
 
 @pytest.mark.slow
@@ -122,13 +127,3 @@ def check_the_waiting_run_starts_after_the_pause(voter: UpgradedAgent) -> None:
 def repeat_last_run(voter: UpgradedAgent, name: str) -> None:
     run_id = voter.executions(name)[-1]["run_id"]
     voter.call("POST", f"/v1/runs/{run_id}/rerun")
-
-
-def successful_times(voter: UpgradedAgent, name: str) -> list[str]:
-    """The logical time of each successful execution of a job."""
-    return sorted(one["logical_time"] for one in voter.executions(name) if one["status"] == "success")
-
-
-def wait_for_successes(voter: UpgradedAgent, name: str, *times: str) -> None:
-    """Wait until a job has succeeded once for each of these logical times, and for no other."""
-    wait_for(lambda: successful_times(voter, name) == list(times), f"the runs of {name} for {times}", WAIT_SECONDS)

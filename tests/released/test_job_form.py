@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import pytest
 
@@ -21,7 +21,7 @@ def test_saving_the_unedited_web_form_of_a_job_from_an_earlier_release_changes_n
         assert [job["name"] for job in before] == [job["name"] for job in release.responses["jobs"]]
         headers = {"Content-Type": "application/x-www-form-urlencoded", "Origin": f"http://127.0.0.1:{client.port}"}
         for job in before:
-            path = f"/ui/jobs/{job['name']}/edit"
+            path = f"/ui/jobs/{quote(job['name'])}/edit"
             form = {
                 name: text.replace("\n", "\r\n") for name, text in fields(client("GET", path).body.decode()).items()
             }

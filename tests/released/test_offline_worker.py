@@ -14,14 +14,17 @@ from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.ledgers import EMBEDDED, ETCD
-from tests.released.releases import R_4B78B09E, R_47544F77, R_AF91F863, R_DE51C23F, OldAgent, Release
+from tests.released.releases import OUTDATED, R_4B78B09E, R_47544F77, R_AF91F863, OldAgent, Release, long_test_with
 
 pytestmark = pytest.mark.slow
 
 WORKER = ("--voter", "never", "--sometimes-offline")
 
-OLD_RELEASES = (R_47544F77, R_AF91F863, pytest.param(R_DE51C23F, marks=pytest.mark.named))
-"""Releases that hold the protocol back."""
+with_outdated_releases = long_test_with(
+    [R_47544F77, *(release for release in OUTDATED if release.protocol >= R_AF91F863.protocol)],
+    in_ci=[R_47544F77, R_AF91F863],
+)
+"""Runs a test with releases that hold the protocol back."""
 
 HELD_BACK = "new features are unavailable until meshcron is upgraded on nas (offline)"
 REFUSED = "the cluster has refused nas, because its version of meshcron is too old"
@@ -107,7 +110,7 @@ def test_a_new_field_is_refused_with_the_name_of_the_offline_worker_which_runs_i
     assert version_warnings(server) == []
 
 
-@pytest.mark.parametrize("release", OLD_RELEASES, indirect=True, ids=str)
+@with_outdated_releases
 def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(
     home: RealCluster, release: Release
 ) -> None:
@@ -125,7 +128,7 @@ def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(
     assert version_warnings(server) == []
 
 
-@pytest.mark.parametrize("release", OLD_RELEASES, indirect=True, ids=str)
+@with_outdated_releases
 def test_a_worker_that_goes_back_too_late_is_reported_as_refused_and_not_as_asleep(home: RealCluster) -> None:
     server, old = home["server"], home["nas"]
     upgrade(home, "nas")

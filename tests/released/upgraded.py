@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 from msgspec.structs import replace
@@ -34,6 +35,9 @@ time.time_ns = lambda: real() + {offset_ns}
 time.time = lambda: time.time_ns() / 1e9
 """
 """A `sitecustomize` module that shifts the wall clock of the agent."""
+
+WAIT_SECONDS = 60
+"""The timeout of a wait or a command, which may include the return of an agent to its cluster on a busy machine."""
 
 
 class NamespaceClient(Client):
@@ -60,8 +64,17 @@ class UpgradedAgent(RealAgent):
 
     def start(self, *flags: str, **variables: str) -> None:
         """Start the agent with the shifted clock, and with stand-ins for the container engines."""
-        path = f"{self.unpacked}/bin:{os.environ['PATH']}"
-        super().start(*flags, **variables, PYTHONPATH=f"{self.unpacked}:{ROOT}", PATH=path)
+        super().start(*flags, **variables, **self._variables)
+
+    def run_command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        """Run a meshcron command on the data directory, with the agent's clock and network, and wait for its end."""
+        command = [*self._before, sys.executable, "-m", self.module, *arguments, "--data-dir", self.directory]
+        variables = environment(**self._variables)
+        return subprocess.run(command, env=variables, capture_output=True, text=True, check=False, timeout=WAIT_SECONDS)
+
+    @property
+    def _variables(self) -> dict[str, str]:
+        return {"PYTHONPATH": f"{self.unpacked}:{ROOT}", "PATH": f"{self.unpacked}/bin:{os.environ['PATH']}"}
 
     @property
     def client(self) -> Client:
@@ -80,9 +93,8 @@ class UpgradedAgent(RealAgent):
         passphrase = self.unpacked / "passphrase"
         passphrase.touch(mode=0o600)
         passphrase.write_bytes(release.backup.with_suffix(".passphrase").read_bytes())
-        arguments = [release.backup, "--passphrase-file", passphrase, "--data-dir", self.directory]
-        command = [*self._before, sys.executable, "-m", "meshcron", "restore", *arguments, "--no-mdns", "--yes"]
-        subprocess.run(command, env=environment(PYTHONPATH=f"{self.unpacked}:{ROOT}"), check=True)
+        done = self.run_command("restore", release.backup, "--passphrase-file", passphrase, "--no-mdns", "--yes")
+        assert done.returncode == 0, done
 
 
 @contextmanager
@@ -123,7 +135,8 @@ def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
     """Assert that these jobs have the health that the archive records in `health.json`."""
     recorded = json.loads((agent.unpacked / "health.json").read_bytes())
     expected = {name: recorded[name] for name in names}
-    assert known_part({name: agent.call("GET", f"/v1/jobs/{name}")["health"] for name in names}, expected) == expected
+    current = {name: agent.call("GET", f"/v1/jobs/{quote(name)}")["health"] for name in names}
+    assert known_part(current, expected) == expected
 
 
 def assert_past_times_are_kept(agent: UpgradedAgent) -> None:
@@ -144,14 +157,29 @@ def assert_ephemeral_job_is_remembered(agent: UpgradedAgent) -> None:
     assert agent.executions("reminder") == []
 
 
+def assert_pairings_are_kept(agent: UpgradedAgent) -> None:
+    """Assert that the children pair their parents as the archive records in `pairing.json`."""
+    pairing = json.loads((agent.unpacked / "pairing.json").read_bytes())
+    assert {name: agent.call("GET", f"/v1/jobs/{name}")["pairing"] for name in pairing} == pairing
+
+
 def assert_rounds_are_kept(agent: UpgradedAgent) -> None:
     """Assert that the children in the data of de51c23f pair their parents as before, and that the times of `dump` have
     their states. The pairing of `balance` depends on the stored time at which the job was enabled."""
-    pairing = json.loads((agent.unpacked / "pairing.json").read_bytes())
-    assert {name: agent.call("GET", f"/v1/jobs/{name}")["pairing"] for name in pairing} == pairing
+    assert_pairings_are_kept(agent)
     recorded = json.loads((agent.unpacked / "times.json").read_bytes())
     times = agent.call("GET", "/v1/jobs/dump/times?since=2026-05-31T00:00:00Z&until=2026-06-04T00:00:00Z")
     assert known_part(times, recorded) == recorded
+
+
+def successful_times(agent: UpgradedAgent, name: str) -> list[str]:
+    """The logical time of each successful execution of a job."""
+    return sorted(execution["logical_time"] for execution in agent.executions(name) if execution["status"] == "success")
+
+
+def wait_for_successes(agent: UpgradedAgent, name: str, *times: str) -> None:
+    """Wait until a job has succeeded once for each of these logical times, and for no other."""
+    wait_for(lambda: successful_times(agent, name) == list(times), f"the runs of {name} for {times}", WAIT_SECONDS)
 
 
 def device_status(voter: UpgradedAgent, sample: Release) -> int:

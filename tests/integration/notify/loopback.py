@@ -114,6 +114,7 @@ class Hook:
         answer: Callable[[Request], tuple[int, dict[str, str], bytes]] | None = None,
         *,
         tls: ssl.SSLContext | None = None,
+        port: int = 0,
     ) -> None:
         self.requests: list[Request] = []
         self.answer = answer or (lambda request: (200, {}, b"thanks"))
@@ -138,7 +139,7 @@ class Hook:
             def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - http.server's name
                 pass
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
         self._server.daemon_threads = True
         self._scheme = "https" if tls else "http"
         if tls:
