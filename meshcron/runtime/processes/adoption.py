@@ -83,7 +83,8 @@ class Adoptions:
             self._emit(ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else why))
             return
         status = read_status(Path(directory, "status"), execution_id)
-        stopped = self._directories.stop_mark(execution_id).exists()
+        stop_mark = self._directories.stop_mark(execution_id)
+        stopped = stop_mark.exists()
         process = self._find(execution_id, directory, pid, process_start) if status.code is None else None
         if process is None:
             session = pid if stopped and not rebooted else 0  # after a reboot, the PID belongs to another process
@@ -94,6 +95,8 @@ class Adoptions:
         process.wait = status.wait
         if not (process.over and rebooted):  # the PIDs in a record from before the boot mean nothing
             process.container_record = directory
+            if stopped:
+                process.track_detached(stop_mark)
         self._adopted(process, started_wall_us)
 
     def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:

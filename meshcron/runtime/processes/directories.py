@@ -178,7 +178,7 @@ class ExecutionDirectories:
 
     def stop_mark(self, execution_id: str) -> Path:
         """Return the path of the marker file that tells a restarted agent that an execution has been signalled to
-        stop."""
+        stop. Its content belongs to detached.py."""
         return Path(self.path(execution_id), "stopped")
 
     def output(self, execution_id: str) -> Path | None:

@@ -32,9 +32,17 @@ class Stage:
     def __init__(self, directory: Path, policy: RunAsPolicy, output_bytes_max: int) -> None:
         self.directory = directory
         self.events: list[Event] = []
-        self.processes = Processes(
+        self._new_processes = lambda: Processes(
             directory, self.events.append, policy=policy, output_bytes_max=output_bytes_max, wall_clock_us=wall_us
         )
+        self.processes = self._new_processes()
+
+    def restart(self, started: ProcessStarted) -> None:
+        """Replace the `Processes` as a restart of the agent does, and adopt an execution."""
+        self.processes.close()
+        self.processes = self._new_processes()
+        self.processes.start()
+        self.processes.adopt(started.execution_id, started.pid, started.process_start)
 
     def launch(self, command: str, execution_id: str = "a", **fields: Any) -> str:
         defaults: dict[str, Any] = {

@@ -14,6 +14,7 @@ import pytest
 from meshcron.core.events import ProcessEnded, ProcessLost
 from meshcron.domain.container_signals import how_to_stop
 from meshcron.runtime.containers import engine
+from meshcron.runtime.processes import detached
 from meshcron.runtime.processes.container import inside
 from meshcron.runtime.processes.container.program import why_unreachable
 from tests.fake_engine import fake_engine
@@ -180,5 +181,25 @@ def test_the_error_of_docker_is_in_the_output_of_a_piped_run_but_data_is_not(
         ended = await stage.event(ProcessEnded, stage.launch("true", container="db", pipe_to=pipe_to.format(tmp_path)))
         assert (ended.ending.exit_code, ended.ending.output_tail, ended.why) == (126, shown, why)
         assert not (tmp_path / "kept").exists()
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_the_client_gets_no_sigterm_at_a_stop_and_relays_the_result(play, client, tmp_path, monkeypatch, is_adopted):
+    """The client is in a process group of its own. In a job on the host, such a descendant would get SIGTERM."""
+    monkeypatch.setattr(detached, "FORWARD_US", 0)
+    client("wait $command; code=$?; echo relayed; exit $code")
+    script = "trap 'sleep 0.5; exit 4' TERM; echo $$ >ready; sleep 600 & wait"
+
+    async def scenario(stage):
+        started = await stage.started(script, container="db")
+        await written(stage, tmp_path / "ready")
+        await command_of(stage)
+        if is_adopted:
+            stage.restart(started)
+        stage.processes.signal("a", force=False)
+        ending = await stage.ended()
+        assert (ending.exit_code, ending.output_tail) == (4, "relayed\n")
 
     play(scenario)
