@@ -259,6 +259,67 @@ def test_a_queued_tick_that_a_pause_holds_back_leaves_the_lock_to_other_jobs():
     assert (tick_after(world, uid, 40), records(world, third)) == ({"": "armed"}, [SUCCESS])
 
 
+# Machines are paused while the parent of an `on_parent` child runs
+
+
+def running_parent(**child):
+    """A parent runs on pi and nas, but not on pc, and ends within 10 s. Returns the uid of its `on_parent` child."""
+    world, pi, nas, _ = cluster(voters=1, workers=("pi", "nas", "pc"))
+    for host in (pi, nas):
+        set_backup_tag(world, host.name, "yes")
+    world.lasts_us = 5 * SECOND_US
+    start(world, tags={"backup": "yes"})
+    uid = put(world, "child", "@manually", parent_jobs=("job",), on_parent=True, **child)
+    world.run_for(1)
+    world.lasts_us = SECOND_US
+    return world, uid
+
+
+@pytest.mark.parametrize("child", [{}, {"max_parallel": 1}, {"needs": ("pc",)}], ids=["plain", "rollout", "condition"])
+def test_an_on_parent_child_skips_a_paused_machine(child):
+    world, uid = running_parent(**child)
+    grandchild = put(world, "grandchild", "@manually", parent_jobs=("child",), on_parent=True)
+    pause_machine(world, "pi")
+    assert tick_after(world, uid, 15) == {"pi": "skipped", "nas": "success"}
+    assert (by_machine(world, uid)["pi"][1], by_machine(world, grandchild)) == ("role=pi is paused", {"nas": SUCCESS})
+    pause_machine(world, "pi", paused=False)
+    assert (tick_after(world, uid, 5), alerts(world)) == ({"pi": "skipped", "nas": "success"}, [])
+
+
+def test_an_on_parent_child_waits_while_all_machines_of_its_parent_are_paused():
+    world, uid = running_parent()
+    ask(world, commands.SetPaused(paused=True, tag="backup=yes"))
+    assert (tick_after(world, uid, 15), records(world, uid)) == ({"": "armed"}, [PAUSED])
+    ask(world, commands.SetPaused(paused=False, tag="backup=yes"))
+    assert (tick_after(world, uid, 5), alerts(world)) == ({"pi": "success", "nas": "success"}, [])
+
+
+def test_an_on_parent_child_keeps_waiting_if_one_of_its_paused_machines_is_removed():
+    world, uid = running_parent()
+    ask(world, commands.SetPaused(paused=True, tag="backup=yes"))
+    world.run_for(10)
+    ask(world, commands.RemoveMember("pi"))
+    assert world.run_until(lambda: len(led(world).agent.state.members) == 3, 30)
+    assert tick_after(world, uid, 5) == {"": "armed"}
+    ask(world, commands.SetPaused(paused=False, tag="backup=yes"))
+    assert tick_after(world, uid, 5) == {"nas": "success"}
+
+
+def test_the_pause_of_another_machine_does_not_affect_an_on_parent_child():
+    world, uid = running_parent()
+    pause_machine(world, "pc")
+    assert tick_after(world, uid, 15) == {"pi": "success", "nas": "success"}
+
+
+def test_a_manual_run_on_named_machines_ignores_the_pause_of_one():
+    world, *_ = cluster(voters=1, workers=("pi", "nas"))
+    uid = put(world, "job", "@manually")
+    pause_machine(world, "pi")
+    ask(world, commands.RunJob("job", on=("pi", "nas")))
+    finish(world, uid)
+    assert by_machine(world, uid) == {"pi": SUCCESS, "nas": SUCCESS}
+
+
 # A retry moves while machines are paused
 
 

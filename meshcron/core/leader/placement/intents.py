@@ -46,6 +46,14 @@ def _is_exclusive(job: Job) -> bool:
     return job.concurrency != "allow" or bool(job.lock)
 
 
+def _with_pauses(candidates: Iterable[Candidate], paused: Container[int]) -> list[Candidate]:
+    """Mark the paused candidates as unable to start a run. `paused` has their member numbers."""
+    return [
+        replace(candidate, failed=True, is_paused=True) if candidate.number in paused else candidate
+        for candidate in candidates
+    ]
+
+
 def starts_from_queue(job: Job, trigger: Trigger) -> bool:
     """Whether a queued tick starts as soon as it has machines.
 
@@ -156,7 +164,7 @@ class IntentBuilder:
             if attempt == 1:  # later attempts inherit the logical time in `env`
                 env = with_logical_time(self._state, state, tick_wall_us, env)
             if named:
-                selected = self._named(node_id)
+                selected = self._named(node_id, paused)
             elif attempt > 1 and not state.job.container:
                 rerun = self._for_rerun(state, pending_key, paused)
                 selected = rerun or self._for_retry(state, run_id, node_id, paused)
@@ -215,7 +223,7 @@ class IntentBuilder:
         if not is_held or state.job.wake or not may_run(self._state, state):
             return False
         paused = self._paused(self._clock.wall_us(now))
-        targets, down = self._named(named) if named else self._selected(state, trigger, "", paused)
+        targets, down = self._named(named, paused) if named else self._selected(state, trigger, "", paused)
         return bool(down) and not targets
 
     def window_us(self, due_cluster_us: int, now: Instant) -> int:
@@ -242,10 +250,9 @@ class IntentBuilder:
             paused.get(one.number) for one in self.candidates if matches(job.tags, one) and one.number not in skipped
         ]
 
-    def held(self, node_id: str, wall_us: int) -> Quiet | None:
-        """Return the pause that applies to a machine at `wall_us`; None if there is none or `node_id` is empty."""
-        found = self._alone(node_id) if node_id else []
-        return self.quiet.of_machine(found[0], wall_us) if found else None
+    def held(self, node_ids: str, wall_us: int) -> list[Quiet | None]:
+        """Return one item for each member in a space-separated list: its pause at `wall_us`, or None if not paused."""
+        return [self.quiet.of_machine(candidate, wall_us) for candidate in self._listed(node_ids)]
 
     def is_unmatched(self, job: Job, node_id: str) -> bool:
         """Whether a machine is known to match no longer, because its tags or the job's have changed."""
@@ -269,19 +276,20 @@ class IntentBuilder:
         if self.awaited:  # only manual runs are decided meanwhile
             candidates = candidates + self.awaited
         if paused:
-            candidates = [
-                replace(one, failed=True, is_paused=True) if one.number in paused else one for one in candidates
-            ]
+            candidates = _with_pauses(candidates, paused)
         if state.job.wake:  # among offline machines, prefer one that may be woken
             obstacle = self.neighbors.obstacle
             return select(state.job.tags, candidates, lambda one: bool(obstacle(one)) if one.failed else cost(one))
         # A run in a container has one execution, which moves to the right machine while it waits.
         return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
 
-    def _named(self, node_ids: str) -> Selected:
-        """Select the members that a user chose by name. `node_ids` is a space-separated list."""
-        found = [one for node_id in node_ids.split() for one in self._alone(node_id)]
-        return select(None, found, self._load)
+    def _named(self, node_ids: str, paused: Container[int]) -> Selected:
+        """Select the members that a user chose by name, or on which the parent of an `on_parent` child ran."""
+        return select(None, _with_pauses(self._listed(node_ids), paused), self._load)
+
+    def _listed(self, node_ids: str) -> list[Candidate]:
+        """Return the candidates for a space-separated list of node ids, without those that are no longer members."""
+        return [candidate for node_id in node_ids.split() for candidate in self._alone(node_id)]
 
     def _alone(self, node_id: str) -> list[Candidate]:
         """Return a list with the one candidate that has this node id, or an empty list if it is no longer a member."""

@@ -242,10 +242,10 @@ class Obstacles:
             return quiet
         if machine:
             return rules.of_machine(machine, wall_us) or quiet
-        held = [self._intents.held(node_id, wall_us) for node_id in run.node_id.split()]
-        if not held and run.trigger == "parent":  # its machines are not chosen yet
+        held = self._intents.held(run.node_id, wall_us)
+        if not run.node_id and run.trigger == "parent":  # its machines are not chosen yet
             held = self._intents.held_of(state.job, wall_us)
-        elif not held and starts_from_queue(state.job, run.trigger):
+        elif not run.node_id and starts_from_queue(state.job, run.trigger):
             held = self._intents.held_of(state.job, wall_us, tick_wall_us=run.scheduled_wall_us)
         elif not any(held) and self._is_moving_retry(state, run):
             held = self._intents.held_of(state.job, wall_us)
