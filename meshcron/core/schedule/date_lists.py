@@ -96,7 +96,8 @@ def _has_date_last(row: _Row) -> bool:
 def _entry(row: _Row, header: list[str]) -> tuple[date, date, str]:
     dates = {at: found for at, cell in enumerate(row.cells) if (found := _CELL.fullmatch(cell))}
     leading = _DATE_FIRST.fullmatch(row.text)
-    if dates and (0 in dates or not leading):
+    begins_with_date_cell = bool(dates) and not any(row.cells[: min(dates)])
+    if begins_with_date_cell or (dates and not leading):
         first, last = _from_columns(row, dates, header)
         name = ", ".join(cell for at, cell in enumerate(row.cells) if at not in dates and cell and not cell.isdigit())
     elif leading:

@@ -45,6 +45,19 @@ def test_date_ranges_are_parsed_from_one_or_two_columns(text: str) -> None:
     assert json.loads(calendar_body(text)) == [["2026-12-24", "2027-01-02", "Closed"]]
 
 
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("name,from,to\n,2040-08-06,2040-08-17", ""),
+        ("Nr;Name;von;bis\n;;6.8.2040;17.8.2040", ""),
+        ("name,from,to,note\n ,2040-08-06,2040-08-17,Closed", "Closed"),
+        ('name,from,to\n"",2040-08-06,2040-08-17', ""),
+    ],
+)
+def test_empty_cells_before_a_range_do_not_shorten_it(text: str, name: str) -> None:
+    assert json.loads(calendar_body(text)) == [["2040-08-06", "2040-08-17", name]]
+
+
 def test_a_date_in_the_name_of_a_holiday_is_not_parsed_as_its_date() -> None:
     assert json.loads(calendar_body("2026-12-28 for Christmas, 2026-12-26"))[0][:2] == ["2026-12-28", "2026-12-28"]
 
