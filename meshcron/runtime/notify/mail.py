@@ -14,7 +14,7 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import format_datetime
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import structlog
 from msgspec import Struct
@@ -55,6 +55,15 @@ class _Progress(Struct):
     accepted: set[str] = set()
     rejected: smtp.Refusals = {}
     """The server's replies for the permanently rejected recipients."""
+
+
+class _Submission(NamedTuple):
+    """The result of one attempt to send a mail."""
+
+    addresses: list[str]
+    """The addresses that were tried."""
+    refusals: smtp.Refusals
+    server_name: str
 
 
 class Mailer:
@@ -107,10 +116,10 @@ class Mailer:
                 self._unfinished.pop(old.id, None)
 
     async def _send(self, receiver: Receiver, progress: _Progress) -> None:
-        message, server = progress.draft.message, mail_server(receiver.server)
+        message = progress.draft.message
         done = {*progress.accepted, *progress.rejected}
 
-        pending, refusals = await _in_thread(lambda: self._hand_over(receiver, progress, done))
+        pending, refusals, server_name = await _in_thread(lambda: self._hand_over(receiver, progress, done))
         progress.accepted.update(one for one in pending if one not in refusals)
         progress.rejected |= {one: reply for one, reply in refusals.items() if is_permanent_smtp(reply[0])}
         is_deferred = bool(refusals.keys() - progress.rejected.keys())
@@ -119,16 +128,13 @@ class Mailer:
         else:
             self._unfinished.pop(message.id, None)
         if refusals := progress.rejected | refusals:
-            error = smtp.explained(refusals, server)
+            error = smtp.explained(refusals, server_name)
             if not progress.accepted:
                 raise Undelivered(error, is_refused=not is_deferred)
             raise Undelivered(f"{error}; the other recipients got it", is_final=not is_deferred, is_partial=is_deferred)
 
-    def _hand_over(self, receiver: Receiver, progress: _Progress, done: set[str]) -> tuple[list[str], smtp.Refusals]:
-        """Submit the mail by SMTP, falling back to sendmail.
-
-        Returns the addresses that were tried, and the rejections.
-        """
+    def _hand_over(self, receiver: Receiver, progress: _Progress, done: set[str]) -> _Submission:
+        """Submit the mail by SMTP, falling back to sendmail."""
         message, server = progress.draft.message, mail_server(receiver.server)
         try:
             given = recipients(message.to or receiver.to)
@@ -138,16 +144,23 @@ class Mailer:
             raise Undelivered(f"the mail has an invalid address: {error}", is_final=True) from None
         pending = [one.address for one in qualified if one.address not in done]
         try:
-            return pending, smtp.hand_over(mail, pending, receiver) if pending else {}
+            refusals = smtp.hand_over(mail, pending, receiver) if pending else {}
+            return _Submission(pending, refusals, smtp.place(server))
         except smtp.NoServer as error:
             if receiver.server:
                 raise
             if (program := sendmail.find()) is None:
                 remedy = "install one, or name a mail server with --server"
                 raise Undelivered(f"{error}, and there is no sendmail program; {remedy}") from None
-        unchanged = [one.address for one, full in zip(given, qualified, strict=True) if full.address in pending]
-        sendmail.hand_over(program, mail, unchanged, receiver.sender)  # its aliases know `root` without a domain
-        return pending, {}
+
+        # sendmail gets the addresses as they were given, because its aliases know `root` without a domain.
+        pairs = zip(given, qualified, strict=True)
+        full_addresses = {typed.address: full.address for typed, full in pairs if full.address in pending}
+        refusals = sendmail.hand_over(
+            program, mail, list(full_addresses), receiver.sender, others_have_it=bool(progress.accepted)
+        )
+        refusals = {full_addresses[address]: reply for address, reply in refusals.items()}
+        return _Submission(pending, refusals, f"the relay of {program}")
 
 
 def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent: str) -> EmailMessage:
@@ -155,14 +168,22 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
     message, rendered, user = progress.draft.message, progress.draft.render(), mail_server(receiver.server).user
     known = receiver.sender or (user if "@" in user else "")
     mail = EmailMessage()
-    mail["From"] = Address("meshcron", addr_spec=known or default_sender(user, [one.address for one in to], agent))
-    mail["To"] = [Address(one.name, addr_spec=one.address) for one in to]
+    mail["From"] = header_address("meshcron", known or default_sender(user, [one.address for one in to], agent))
+    mail["To"] = [header_address(recipient.name, recipient.address) for recipient in to]
     mail["Subject"] = rendered.title
     mail["Date"] = format_datetime(moment_of(progress.wall_us // SECOND_US))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
     mail.set_content(rendered.text)
     return mail
+
+
+def header_address(name: str, address: str) -> Address:
+    """An address for a header of a mail. Raises MessageError and ValueError."""
+    try:
+        return Address(name, addr_spec=address)
+    except (AttributeError, IndexError):  # Python's parser fails in this way on some, such as `ops@[10.0.0.1`
+        raise ValueError(f"{address!r} is malformed") from None
 
 
 async def _in_thread(work: Callable[[], T]) -> T:

@@ -12,6 +12,7 @@ from email.message import EmailMessage
 
 from meshcron.runtime.notify import Undelivered, is_permanent_smtp
 from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted
+from meshcron.runtime.notify.smtp import Refusals
 
 DIRECTORIES = ("/usr/sbin", "/usr/lib")
 """The usual locations of sendmail, which a user's PATH often lacks."""
@@ -28,14 +29,68 @@ LOGIN_REPLIES = range(530, 540)
 _RELAY_REPLY = re.compile(r"^[^:\n]+: (?:[^:\d\n]+: )?(?P<code>\d{3})(?:[ -]|$)", re.MULTILINE)
 """Matches `sendmail: 550 ...` of ssmtp, and `sendmail: server message: 550 ...` of msmtp in any language."""
 
+_SSMTP_REFUSAL = re.compile(r"RCPT TO:<[^<>]*> \((?P<code>[45]\d\d)[ -]?(?P<text>.*)\)")
+"""Matches ssmtp's error for a refused recipient."""
+
+_MSMTP_REFUSAL = re.compile(r"(?m)^(?P<cause>.*)\n[^:\n]+: [^:\d\n]+: (?P<code>[45]\d\d)[ -]?(?P<text>.*)")
+"""Matches msmtp's line about the cause and the server's message after it, in any language."""
+
+LOCAL_ERROR = 451
+"""The SMTP reply that stands for a temporary failure of sendmail itself."""
+
+
+class RecipientRefused(Undelivered):
+    """The relay has refused a recipient. msmtp and ssmtp then send the mail to nobody."""
+
+    def __init__(self, error: str, reply: tuple[int, bytes], *, is_refused: bool, may_be_refused: bool) -> None:
+        super().__init__(error, is_refused=is_refused, may_be_refused=may_be_refused)
+        self.reply = reply
+
 
 def find() -> str | None:
     """Return the path of the sendmail program, or None if it is not installed."""
     return shutil.which("sendmail", path=os.pathsep.join([*os.get_exec_path(), *DIRECTORIES]))
 
 
-def hand_over(program: str, mail: EmailMessage, recipients: Sequence[str], sender: str) -> None:
-    """Send a mail through sendmail. If `sender` is empty, sendmail chooses the envelope sender. Raises Undelivered."""
+def hand_over(
+    program: str, mail: EmailMessage, recipients: Sequence[str], sender: str, *, others_have_it: bool
+) -> Refusals:
+    """Send a mail through sendmail, and return the recipients that did not get it.
+
+    Raises Undelivered if nobody has it. `others_have_it` means that an earlier attempt has reached other recipients.
+    If `sender` is empty, sendmail chooses the envelope sender.
+    """
+    try:
+        _submit(program, mail, recipients, sender)
+        return {}
+    except RecipientRefused as error:
+        # The error may name an alias's target instead of a recipient, so only separate mails show who is refused.
+        failures = _submit_separately(program, mail, recipients, sender) if recipients[1:] else {recipients[0]: error}
+    if len(failures) == len(recipients) and not others_have_it:
+        other_failures = [failure for failure in failures.values() if not isinstance(failure, RecipientRefused)]
+        raise other_failures[0] if other_failures else failures[recipients[0]]
+    return {recipient: _reply_of(failure) for recipient, failure in failures.items()}
+
+
+def _submit_separately(
+    program: str, mail: EmailMessage, recipients: Sequence[str], sender: str
+) -> dict[str, Undelivered]:
+    """Run sendmail once for each recipient, and return the failures."""
+    failures = {}
+    for recipient in recipients:
+        try:
+            _submit(program, mail, [recipient], sender)
+        except Undelivered as failure:
+            failures[recipient] = failure
+    return failures
+
+
+def _reply_of(failure: Undelivered) -> tuple[int, bytes]:
+    return failure.reply if isinstance(failure, RecipientRefused) else (LOCAL_ERROR, str(failure).encode())
+
+
+def _submit(program: str, mail: EmailMessage, recipients: Sequence[str], sender: str) -> None:
+    """Run sendmail once. Raises Undelivered."""
     command = [program, "-i", *(["-f", sender] if sender else []), "--", *recipients]
     try:
         with tempfile.TemporaryFile() as output:  # not a pipe, which a background delivery would keep open
@@ -48,9 +103,23 @@ def hand_over(program: str, mail: EmailMessage, recipients: Sequence[str], sende
         raise Undelivered(f"{program} did not finish within {SECONDS_MAX:g} s") from None
     except OSError as failure:
         raise Undelivered(f"{program} cannot be run: {failure.strerror}") from None
-    if code:
-        error = f"{program} exited with code {code}: {quoted(printed, ())}".rstrip(": ")
-        raise Undelivered(error, is_refused=code in PERMANENT, may_be_refused=_quotes_rejection(printed))
+    if not code:
+        return
+    error = f"{program} exited with code {code}: {quoted(printed, ())}".rstrip(": ")
+    is_refused, may_be_refused = code in PERMANENT, _quotes_rejection(printed)
+    if reply := _reply_to_recipient(printed, recipients):
+        raise RecipientRefused(error, reply, is_refused=is_refused, may_be_refused=may_be_refused)
+    raise Undelivered(error, is_refused=is_refused, may_be_refused=may_be_refused)
+
+
+def _reply_to_recipient(printed: str, recipients: Sequence[str]) -> tuple[int, bytes] | None:
+    """The reply with which the relay has refused an address, if the output of ssmtp or msmtp quotes one."""
+    if refusal := _SSMTP_REFUSAL.search(printed):
+        return int(refusal["code"]), refusal["text"].encode()
+    refusal = _MSMTP_REFUSAL.search(printed)
+    if refusal and any("@" in word or word in recipients for word in refusal["cause"].split()):
+        return int(refusal["code"]), refusal["text"].encode()
+    return None
 
 
 def _quotes_rejection(printed: str) -> bool:

@@ -81,14 +81,14 @@ def hand_over(mail: EmailMessage, recipients: Sequence[str], receiver: Receiver)
         raise Undelivered(_why(error, server) + _remedy(error), is_refused=is_refused) from None
 
 
-def explained(refusals: Refusals, server: MailServer) -> str:
+def explained(refusals: Refusals, server_name: str) -> str:
     """Build the error message for rejected recipients, grouping the addresses that got the same reply."""
     by_reply: dict[str, list[str]] = {}
     for address, reply in refusals.items():
         by_reply.setdefault(_reply_text(*reply), []).append(address)
     replies = "; to ".join(f"{', '.join(addresses)}: {reply}" for reply, addresses in by_reply.items())
     remedy = SENDER_REMEDY if any(map(_ABOUT_SENDER.search, by_reply)) else ""
-    return f"{place(server)} refuses mail to {replies}{remedy}"
+    return f"{server_name} refuses mail to {replies}{remedy}"
 
 
 def is_local(server: MailServer) -> bool:

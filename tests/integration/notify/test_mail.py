@@ -163,6 +163,7 @@ def test_mail_errors_name_their_cause() -> None:
         box.refuses[OPS] = "550 no such user"
         assert send(receiver_for(box)) == f"127.0.0.1:{box.port} refuses mail to {OPS}: 550 no such user"
         assert send(receiver_for(box), to="no body").startswith("the mail has an invalid address")
+        assert send(receiver_for(box), to="ops@[10.0.0.1").startswith("the mail has an invalid address")
 
 
 def test_agent_names_and_job_output_cannot_inject_headers_or_smtp_commands() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import time
@@ -15,11 +16,12 @@ from meshcron.domain.notices import Receiver, SendResult
 from meshcron.runtime.notify import sendmail
 from meshcron.text import receivers
 from tests.integration.notify.loopback import Hook, Mailbox, certified
-from tests.integration.notify.messages import attempt, send
+from tests.integration.notify.messages import MESSAGE, attempt, send, sender
 from tests.ports import free_port
 from tests.programs import required
 
 OPS = "ops@example.org"
+DEV = "dev@example.org"
 
 
 def receiver_for(box: Mailbox, **more: Any) -> Receiver:
@@ -154,6 +156,80 @@ def test_the_title_is_tried_only_if_sendmail_quotes_a_rejection(programs: Path, 
     script.chmod(0o755)
     assert attempt(Receiver(kind="mail", to=OPS)) == SendResult(f"{script} exited with code 1: sendmail: {printed}")
     assert (programs / "attempts").read_text() == "\n" * attempts
+
+
+def relay_through(box: Mailbox, home: Path) -> None:
+    """Make `box` the relay of msmtp, with an alias for root."""
+    (home / "aliases").write_text("root: admin@example.org\n")
+    settings = f"host 127.0.0.1\nport {box.port}\nfrom cron@example.org\naliases {home}/aliases\n"
+    (home / ".msmtprc").write_text(f"account default\n{settings}")
+
+
+@pytest.mark.parametrize(
+    ("to", "refusal"),
+    [
+        (f"{DEV}, {OPS}", f"{DEV}: 550 no such user"),
+        (f"{OPS}, {DEV}", f"{DEV}: 550 no such user"),
+        (f"root, {OPS}, {DEV}", f"root@localhost, {DEV}: 550 no such user"),
+        (f"bob, {OPS}", "bob@localhost: 504 5.5.2 <bob>: Recipient address rejected: need fully-qualified address"),
+    ],
+)
+def test_the_other_recipients_get_a_mail_if_the_relay_of_msmtp_refuses_some(
+    programs: Path, to: str, refusal: str
+) -> None:
+    with Mailbox() as box:
+        relay_through(box, programs)
+        box.refuses = dict.fromkeys([DEV, "admin@example.org"], "550 no such user")
+        result = attempt(Receiver(kind="mail", to=to))
+    assert [(mail["X-Recipients"], "pg_dump" in mail.get_content()) for mail in box.mails] == [(OPS, True)]
+    error = f"the relay of {programs}/sendmail refuses mail to {refusal}; the other recipients got it"
+    assert result == SendResult(error, is_final=True)
+
+
+def test_only_the_recipient_that_the_relay_of_msmtp_defers_is_retried(programs: Path) -> None:
+    agent, receiver = sender(), Receiver(kind="mail", to=f"{DEV}, {OPS}")
+    with Mailbox() as box:
+        relay_through(box, programs)
+        box.refuses[DEV] = "450 greylisted"
+        results = [asyncio.run(agent.deliver(MESSAGE, receiver)) for _ in range(2)]
+        box.refuses.clear()
+        results.append(asyncio.run(agent.deliver(MESSAGE, receiver)))
+    error = f"the relay of {programs}/sendmail refuses mail to {DEV}: 450 greylisted; the other recipients got it"
+    assert results == [SendResult(error, is_partial=True), SendResult(error, is_partial=True), SendResult()]
+    assert [mail["X-Recipients"] for mail in box.mails] == [OPS, DEV]
+
+
+def test_a_mail_is_retried_if_the_relay_of_msmtp_refuses_one_recipient_and_is_too_busy_for_the_other(
+    programs: Path,
+) -> None:
+    with Mailbox() as box:
+        relay_through(box, programs)
+        box.refuses[DEV] = "550 no such user"
+        box.data_reply = lambda content: "451 busy"
+        result = attempt(Receiver(kind="mail", to=f"{DEV}, {OPS}"))
+    assert (result.is_final, result.is_partial, "451 busy" in result.error) == (False, False, True)
+
+
+@pytest.mark.parametrize(
+    ("printed", "submissions"),
+    [
+        (f"sendmail: RCPT TO:<{DEV}> (550 no such user)", [f"{DEV} {OPS}", DEV, OPS]),
+        (f"sendmail: Adresse {DEV} abgelehnt\nsendmail: Nachricht des Servers: 550 nein", [f"{DEV} {OPS}", DEV, OPS]),
+        (f"{DEV}... User unknown", [f"{DEV} {OPS}"]),
+    ],
+    ids=["ssmtp", "msmtp in another language", "a program that has sent the mail to the others"],
+)
+def test_a_mail_is_sent_to_each_recipient_separately_only_after_an_error_of_ssmtp_or_msmtp(
+    programs: Path, printed: str, submissions: list[str]
+) -> None:
+    script = programs / "sendmail"
+    script.unlink()
+    script.write_text(
+        f'#!/bin/sh\nshift 2\necho "$*" >>"$HOME/submissions"\ncase $* in *{DEV}*) echo "{printed}"; exit 1; esac\n'
+    )
+    script.chmod(0o755)
+    attempt(Receiver(kind="mail", to=f"{DEV}, {OPS}"))
+    assert (programs / "submissions").read_text().splitlines() == submissions
 
 
 def test_the_mail_error_suggests_installing_sendmail_or_configuring_a_server_if_both_are_missing(
