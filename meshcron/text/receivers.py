@@ -111,8 +111,18 @@ def mail_server(text: str) -> MailServer:
         raise InvalidRequest(
             "server", "contains a password, which would be visible to every user", "give it as the password"
         )
+    _check_host_name(url.hostname, "server", example)
     port = port or MAIL_PORTS[url.scheme]
     return MailServer(url.hostname, port, unquote(url.username or ""), url.scheme == "smtps" or port == SMTPS_PORT)
+
+
+def _check_host_name(host: str, field: str, example: str) -> None:
+    """Raise InvalidRequest if a name cannot even be looked up, because DNS has no encoding for it."""
+    try:
+        host.encode("idna")
+    except UnicodeError:
+        why = "has an invalid host name: a part between its dots is empty, too long, or has a forbidden character"
+        raise InvalidRequest(field, why, example) from None
 
 
 def recipients(text: str) -> list[Recipient]:
@@ -148,13 +158,15 @@ def certificates(text: str) -> str:
 
 def check_web_url(url: str) -> None:
     """Raise InvalidRequest unless `url` is a valid http or https URL."""
+    example = "https://example.org/hook"
     try:
         parts = urlsplit(url)
         is_complete = parts.scheme in WEB_SCHEMES and bool(parts.hostname) and parts.port != 0
     except ValueError:
         is_complete = False
     if not is_complete or not url.isprintable() or " " in url:
-        raise InvalidRequest("to", "is not the URL of a web server", "https://example.org/hook")
+        raise InvalidRequest("to", "is not the URL of a web server", example)
+    _check_host_name(urlsplit(url).hostname or "", "to", example)
 
 
 def headers(value: object) -> tuple[tuple[str, str], ...]:
