@@ -143,7 +143,7 @@ class Client:
             sent[UNIX_USER] = quote(unix_user(), errors="replace")
         if body is not None:
             sent["Content-Type"] = "application/json"
-            content = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogateescape")
+            content = _encoded(body)
         deadline = time.monotonic() + (LEADER_WAIT_SECONDS if wait_for_leader else 0.0)
         while True:
             response = self._send(method, _target(path, query), content, sent)
@@ -322,6 +322,14 @@ def unix_user() -> str:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
         return str(uid)
+
+
+def _encoded(body: object) -> bytes:
+    """A body as JSON, with the original bytes of arguments that the locale could not decode."""
+    try:
+        return json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogateescape")
+    except UnicodeEncodeError:  # a file has half of a surrogate pair; the agent refuses its escape, and names the field
+        return json.dumps(body).encode()
 
 
 def largest_field(body: Mapping[str, object]) -> str:
