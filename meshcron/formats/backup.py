@@ -219,6 +219,8 @@ def open_key(key: SealedKey, passphrase: str) -> str | None:
     affordable = 0 < key.passes <= PASSES_MAX and argon2id.MEMLIMIT_MIN <= key.memory_bytes <= MEMORY_BYTES_MAX
     if not affordable or len(key.salt) != argon2id.SALTBYTES:
         raise _damaged("its key has invalid parameters")
+    if len(key.sealed) < Aead.NONCE_SIZE + Aead.MACBYTES:
+        raise _damaged("its key is too short")
     box = _box(passphrase, key.salt, key.passes, key.memory_bytes)
     try:
         return bytes(box.decrypt(key.sealed, MAGIC)).decode(errors="replace")

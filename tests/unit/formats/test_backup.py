@@ -70,6 +70,13 @@ def test_the_error_for_an_invalid_backup_names_the_cause(data, why):
         read(data)
 
 
+@pytest.mark.parametrize("size", [0, 1, 23, 24, 39])
+def test_a_sealed_key_without_room_for_its_nonce_and_tag_is_damaged(size):
+    key = backup.SealedKey(salt=bytes(16), passes=1, memory_bytes=8192, sealed=bytes(size))
+    with pytest.raises(BadBackup, match="is damaged: its key is too short"):
+        backup.open_key(key, "passphrase")
+
+
 def test_the_backup_key_is_decrypted_with_its_passphrase_in_either_unicode_normal_form(monkeypatch):
     monkeypatch.setattr(backup, "MEMORY_BYTES", 8192)
     sealed = backup.seal_key("mk1-key", "caf\u00e9")
