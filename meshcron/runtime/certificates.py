@@ -27,6 +27,14 @@ SOON_MAX_US = 30 * DAY_US
 
 RELOAD = '"systemctl reload meshcron" (SIGHUP)'
 
+NO_CERTIFICATE = "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE"
+
+_PEM_CERTIFICATE = re.compile(
+    r"^-----BEGIN (?P<label>(?:TRUSTED |X509 )?CERTIFICATE)-----\s*$(?P<base64>.*?)^-----END (?P=label)-----",
+    re.MULTILINE | re.DOTALL,
+)
+"""A certificate as OpenSSL finds it: under one of three labels, and only at the start of a line."""
+
 _TIME = rb"(?:\x17\x0d|\x18\x0f)(\d{12}Z|\d{14}Z)"
 _VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + _TIME + _TIME)
 """The DER sequence of notBefore and notAfter (RFC 5280, 4.1.2.5). Python has no public parser for certificates."""
@@ -109,7 +117,7 @@ def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)
     except OSError:
-        return "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE"
+        return NO_CERTIFICATE
     if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
         return f"{key} is the key of another certificate; use the key that was created with this one"
     if error.reason and error.reason != "PEM_LIB":
@@ -119,9 +127,10 @@ def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
 
 def read_certificate(chain: Path) -> Certificate:
     """Read the first certificate of a PEM chain, which is the server's. Raises OSError and ValueError."""
-    text = chain.read_text(encoding="utf-8", errors="replace")
-    first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
-    der = ssl.PEM_cert_to_DER_cert(first)
+    first = _PEM_CERTIFICATE.search(chain.read_text(encoding="utf-8-sig", errors="replace"))
+    if first is None:
+        raise ValueError(NO_CERTIFICATE)
+    der = _element_at(base64.b64decode(first["base64"]), 0)  # a trusted certificate is followed by its trust settings
     sha256 = hashlib.sha256(der).hexdigest()
     times = _VALIDITY.search(der)
     if times is None:
