@@ -20,8 +20,13 @@ HIDDEN = re.compile(rb"[\[;]0*8[;m]")
 BEGUN = re.compile(rb"(?:\x1b(?:\[[0-?]*[ -/]*|[\]PX^_][^\x07\x1b]*\x1b?|[ -/]*)?|\xc2|\r)\Z")
 """An incomplete sequence at the end of a chunk. The next chunk may complete it."""
 
-CONTROLS = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
-"""Control characters: those of ASCII except tab and newline, and those of ISO 6429 as UTF-8."""
+_ASCII_CONTROL = rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]"
+CONTROLS = re.compile(rb"%b|\xc2(?:[\x80-\x9f]|(?=%b|\xc2|\Z))" % (_ASCII_CONTROL, _ASCII_CONTROL))
+"""Control characters: those of ASCII except tab and newline, and those of ISO 6429 as UTF-8.
+
+It also matches the first byte of the latter before anything that may be removed. That byte would otherwise form a
+control character with a later one.
+"""
 
 HELD_BYTES_MAX = 4096
 """The maximum length of a sequence. A longer one does not count as a sequence."""
