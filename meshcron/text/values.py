@@ -143,7 +143,8 @@ def duration(low_us: int, high_us: int) -> Reader:
         if total_us is None:
             raise InvalidRequest(place, f"{value!r} is not a duration", "numbers with units, such as 3s, 10m or 1h30m")
         if not low_us <= total_us <= high_us:
-            raise InvalidRequest(place, f"{given} is out of range", f"{low_us / 10**6:g}s to {high_us / 10**6:g}s")
+            limits = f"{durations.typed_format(low_us)} to {durations.in_words(high_us)}"
+            raise InvalidRequest(place, f"{given} is out of range", limits)
         return total_us
 
     return read

@@ -6,6 +6,7 @@ The rules are in docs/schedules.md.
 from __future__ import annotations
 
 import re
+import unicodedata
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from functools import lru_cache
@@ -248,7 +249,9 @@ def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, 
         raise InvalidSchedule(f"a schedule has at most {TEXT_CHARACTERS_MAX} characters", "", TEXT_CHARACTERS_MAX + 1)
     odd = _ODD.search(text)
     if odd:
-        raise InvalidSchedule(f"the character {odd.group()!a} is not allowed in a schedule", "", odd.start() + 1)
+        raise InvalidSchedule(
+            f"the character {_character_name(odd.group())} is not allowed in a schedule", "", odd.start() + 1
+        )
     body, zone = _cut_prefix(text, timezone)
     if SCHEDULE_SEPARATOR in body.text:
         return _parse_union(text, body, zone, name, crontab_days=crontab_days)
@@ -308,6 +311,12 @@ def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
         follows_wall_clock=schedule.follows_wall_clock,
         expression=schedule.expression if isinstance(schedule, CronSchedule) else "",
     )
+
+
+def _character_name(character: str) -> str:
+    """The code point and the name of a character, or its escape if it has no name."""
+    name = unicodedata.name(character, "")
+    return f"U+{ord(character):04X} ({name.lower()})" if name else ascii(character)
 
 
 def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:

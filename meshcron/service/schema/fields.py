@@ -153,12 +153,13 @@ def whole(least: int, most: int) -> Check[int]:
 
 def number(least: float, most: float) -> Check[float]:
     """A check for a number between two bounds."""
+    low, high = f"{least:.15g}", f"{most:.15g}"  # with fewer digits, a large bound gets an exponent
 
     def check(value: object, path: str) -> float:
         if isinstance(value, bool) or not isinstance(value, int | float):
-            raise InvalidRequest(path, f"must be a number, not {kind(value)}", f"{least:g} to {most:g}")
+            raise InvalidRequest(path, f"must be a number, not {kind(value)}", f"{low} to {high}")
         if not least <= value <= most:
-            raise InvalidRequest(path, f"is not between {least:g} and {most:g}", f"{least:g} to {most:g}")
+            raise InvalidRequest(path, f"is not between {low} and {high}", f"{low} to {high}")
         return float(value)
 
     return check
@@ -182,12 +183,15 @@ def choice(*words: str) -> Check[str]:
     return check
 
 
+_seconds = number(0, DURATION_US_MAX / SECOND_US)
+
+
 def duration(value: object, path: str) -> int:
     """A Go duration such as `1h30m`, or seconds as a number; in microseconds. "" = 0."""
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise InvalidRequest(path, f"must be a duration, not {kind(value)}", '"10s", "1h30m" or seconds')
     if not isinstance(value, str):
-        return int(number(0, DURATION_US_MAX / SECOND_US)(value, path) * SECOND_US + 0.5)
+        return int(_seconds(value, path) * SECOND_US + 0.5)
     if not value.strip():
         return 0
     if len(value) > DURATION_CHARS_MAX:

@@ -126,7 +126,7 @@ def test_valid_config_values_are_read_in_their_usual_spellings(
         ("duration", 3, "such as 3s"),
         ("duration", "3", "such as 3s"),
         ("duration", "-3s", "such as 3s"),
-        ("duration", "2d", "86400s"),
+        ("duration", "2d", "1us to 1 day"),
         ("size", "0", "such as 10MiB"),
         ("size", "10 apples", "such as 10MiB"),
         ("size", "0.5", "such as 10MiB"),

@@ -107,6 +107,13 @@ def test_the_error_for_an_invalid_value_has_the_field_name_a_reason_and_a_hint(c
     assert (error.why + error.hint + error.field).isprintable()
 
 
+@pytest.mark.parametrize(("value", "hint"), [("7300d", "0s to 366 days"), (7300 * 86_400, "0 to 31622400")])
+def test_the_limit_of_a_duration_has_no_exponent(value: object, hint: str) -> None:
+    with pytest.raises(InvalidRequest) as caught:
+        fields.duration(value, "expires_in")
+    assert caught.value.hint == hint
+
+
 def test_error_names_the_invalid_map_key_or_list_index() -> None:
     with pytest.raises(InvalidRequest) as caught:
         fields.tags({"role": "web:x"}, "tags")
