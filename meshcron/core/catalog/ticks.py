@@ -182,6 +182,7 @@ class Ticks:
             if is_held or member.node_id in closed:
                 # Only a job that wakes its machines has offline targets.
                 excused_us = boot_extension_us(state.job, pending, member.node_id) if state.job.wake else 0
+                excused_us += self._time_in_queue_us(item, pending)
                 self._away.hold(state, execution, excused_us=excused_us)
                 continue
             self._context.open(execution)
@@ -192,6 +193,17 @@ class Ticks:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
         if item.down or item.held or not item.targets:
             self._not_launched(state, item, run_id, pending)
+
+    def _time_in_queue_us(self, item: Intent, pending: WaitingRun | None) -> int:
+        """Return how long a manual run has waited for the previous run of its job. That wait has no deadline.
+
+        A child run needs no such allowance, because its deadline counts from the decision about its machines.
+        """
+        is_queued_manual_run = pending is not None and pending.kind == "queued" and item.trigger == "manual"
+        if not is_queued_manual_run or self._state.protocol < Change.QUEUED_MANUAL_RUNS:
+            return 0
+        requested_us = item.tick_wall_us - self._state.clock.offset_us
+        return max(0, item.due_cluster_us - requested_us)
 
     def _not_launched(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
         """Handle the machines of a run that are offline or paused, or a run without machines."""

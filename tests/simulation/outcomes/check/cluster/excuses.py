@@ -215,7 +215,21 @@ def _has_late_result(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_too_late(waits: Waits, duty: Duty) -> bool:
-    return duty.free + SLACK >= duty.deadline.start
+    return duty.free + SLACK >= duty.deadline.start + _certain_time_in_queue(waits, duty)
+
+
+def _certain_time_in_queue(waits: Waits, duty: Duty) -> float:
+    """Return how long a manual run has certainly waited for the previous run, which is a wait without a deadline."""
+    job, requested = duty.task.job, duty.due.start
+    if not _is_start_of(duty, "manual") or job.concurrency != "queue" or job.has("lock", "standalone"):
+        return 0
+    queued_until = requested
+    for attempt in (attempt for rival in waits.rivals(duty.task) for attempt in rival.attempts):
+        started, ended = attempt.process.at, attempt.end.start
+        was_away = any(started < away.end and away.start < ended for away in waits.fleet.away(attempt.machine))
+        if started < requested and not was_away:
+            queued_until = max(queued_until, ended)
+    return queued_until - requested
 
 
 def _has_no_machine(waits: Waits, duty: Duty) -> bool:

@@ -73,9 +73,10 @@ class Waits:
     def _limit(self, duty: Duty) -> float:
         job = duty.task.job
         pauses = [*job.possibly_paused, *(span for one in duty.machines for span in self.fleet.paused(one))]
-        if job.concurrency == "queue":  # "queued child"
+        pauses *= duty.task.kind == "child"
+        if job.concurrency == "queue" and duty.task.kind in ("child", "manual"):  # "queued child"
             pauses += [Span(one.process.at, one.reported) for task in self.rivals(duty.task) for one in task.attempts]
-        at = end_of_wait(duty.due.end, pauses * (duty.task.kind == "child")) + job.deadline
+        at = end_of_wait(duty.due.end, pauses) + job.deadline
         at = end_of_wait(at, job.possibly_paused)  # nothing is given up while the cluster is paused
         return max(
             [self.fleet.decided(at), *(self.fleet.reported(one, at) for one in duty.machines if duty.task.is_local)]
