@@ -1,0 +1,132 @@
+"""Valid jobs and commands, as seeds for several targets."""
+
+SCHEDULED_JOB = {
+    "name": "scheduled",
+    "schedule": "0 3 * * *",
+    "command": "echo a\necho b",
+    "timezone": "Europe/Berlin",
+    "weeks": 2,
+    "jitter": "10m",
+    "starts_at": "2027-02-01T00:00:00Z",
+    "blackout": ["Mon-Fri 08:00-18:00", "2026-12-24..2027-01-02"],
+    "overdue_after": "30d",
+    "skip": ["holidays"],
+}
+
+PROCESS_JOB = {
+    "name": "process",
+    "schedule": "@every 1h",
+    "expires_at": "2040-01-01",
+    "command": "ls -l",
+    "shell": False,
+    "tags": {"role": "web:2"},
+    "metadata": {"team": "ops"},
+    "env": {"A": "1"},
+    "cwd": "/tmp",
+    "retries": 3,
+    "retry_delay": "10s",
+    "retry_backoff": 2.0,
+    "retry_on": "other",
+    "timeout": "90s",
+    "payload": "x\n",
+    "success_exit_codes": [0, 3],
+    "warning_exit_codes": [24],
+    "nice": 5,
+    "limits": {"memory": "1GB", "processes": 7},
+    "catch_up": "all",
+    "start_deadline": "1m",
+    "umask": "027",
+}
+
+CHILD_JOB = {
+    "name": "child",
+    "parent_jobs": ["scheduled", "process"],
+    "when": "always",
+    "command": "x",
+    "description": "d",
+    "displayname": "D",
+    "owner": "ops",
+    "owner_email": "ops@example.org",
+    "notify": {"on": ["failure"], "to": ["ops"], "after": 3},
+    "history": {"runs": 5, "days": 6},
+    "parameters": ["CC"],
+    "lock": "db",
+    "secrets": {"PASSWORD": "variable"},
+    "paused_until": "2030-01-01T00:00:00Z",
+    "fail_on_output": "ERROR|FATAL",
+    "needs": ["nas"],
+    "wake": True,
+    "only_if": "true",
+    "otherwise": "skip",
+    "max_parallel": 2,
+    "keep_going": True,
+    "pause_after": 3,
+    "run_as_user": "bob",
+    "processors": {"files": {"forward": "true"}},
+}
+
+HTTP_JOB = {
+    "name": "http",
+    "schedule": "@hourly",
+    "executor": "http",
+    "executor_config": {
+        "method": "POST",
+        "url": "https://user:password@host.example:8443/x?a=${A}",
+        "headers": '["A: b"]',
+        "body": "x",
+        "timeout": "30",
+        "expectCode": "200,204",
+        "expectBody": "ok",
+        "tlsNoVerifyPeer": "true",
+    },
+}
+
+DKRON_SHELL_JOB = {
+    "name": "dkron",
+    "schedule": "@at 2031-01-01T00:00:00Z",
+    "executor": "shell",
+    "executor_config": {
+        "command": "a b",
+        "shell": "true",
+        "env": "A=1,B=2",
+        "payload": "aGk=",
+        "mem_limit": "1g",
+        "timeout": "1m",
+        "su": "bob",
+    },
+    "concurrency": "forbid",
+    "ephemeral": True,
+}
+
+JOBS = [
+    SCHEDULED_JOB,
+    PROCESS_JOB,
+    CHILD_JOB,
+    HTTP_JOB,
+    DKRON_SHELL_JOB,
+    {
+        "name": "container",
+        "schedule": "*/5 * * * *",
+        "command": "pg_dump",
+        "container": "shop/db",
+        "pipe_to": "gzip",
+        "tags": {"meshcron.host": "web1"},
+    },
+    {"name": "monitor", "schedule": "0 0 */2 * 1", "crontab_days": True, "executor": "monitor", "timeout": "1h"},
+    {"name": "standalone", "schedule": "@daily", "command": "x", "standalone": True},
+]
+
+COMMANDS = [
+    "cd /srv && ./backup.sh >/dev/null 2>&1 || echo failed",
+    "pg_dump db | gzip > /b/$(date +\\%F).gz",
+    "flock -n /tmp/lock -c 'a; b' &",
+    "(flock 9; x) 9>/lock",
+    'sudo -u bob nice -n 5 sh -c "x; exit 0"',
+    "[ $(date +%d) -le 7 ] && run",
+    "test -e /x && { a; b; }",
+    "pgrep -f x || nohup x &",
+    "docker exec -i -u root -e A=1 -w /x db sh -c 'pg_dump | gzip' > /b.gz",
+    "docker compose -f /x/c.yml -p shop exec -T db psql < /in | tee x",
+    "timeout 5 podman exec c x",
+    "set -e\nif a; then rsync -a x y; fi\ncat <<EOF\n$MESHCRON_LOGICAL_TIME\nEOF\ndf | grep 9",
+]
