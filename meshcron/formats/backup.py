@@ -117,7 +117,7 @@ class Reader:
             raise BadBackup(f"has format {version}, and this meshcron reads format {VERSION}; upgrade meshcron")
         try:
             self.header = msgspec.json.decode(self._block(), type=Header)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             raise _damaged("its header is invalid") from None
 
     def blocks(self) -> Iterator[bytes]:

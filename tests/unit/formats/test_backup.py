@@ -62,8 +62,9 @@ def test_a_backup_cannot_be_decrypted_with_another_key():
         (b"- name: a\n  schedule: '@daily'\n", "meshcron apply -f"),
         (file_of(BLOCKS).replace(b"\n", b"\r\n"), "line endings were converted"),
         (backup.MAGIC + b"\0\0\0\2", "has format 2, .* upgrade meshcron"),
+        (backup.MAGIC + b"\0\0\0\1" + (500_000).to_bytes(4) + b'{"a":' * 100_000, "its header is invalid"),
     ],
-    ids=["empty", "short", "jobs", "crlf", "newer"],
+    ids=["empty", "short", "jobs", "crlf", "newer", "nested"],
 )
 def test_the_error_for_an_invalid_backup_names_the_cause(data, why):
     with pytest.raises(BadBackup, match=why):
