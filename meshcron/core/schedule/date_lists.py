@@ -122,7 +122,8 @@ def _from_columns(row: _Row, dates: dict[int, re.Match[str]], header: list[str])
     for column, other in others:
         if column < len(header) and _END_COLUMN.search(header[column]):
             return first, _day(other[1], row)
-    if others and (at or at + 1 in dates) and any(_day(other[1], row) != first for _, other in others):
+    may_be_range = any(row.cells[:at]) or at + 1 in dates
+    if may_be_range and any(_day(other[1], row) != first for _, other in others):
         raise _wrong(row, "has two dates", "name the columns from and to, write FIRST..LAST, or put each on a line")
     return first, last
 

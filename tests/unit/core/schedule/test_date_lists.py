@@ -58,6 +58,11 @@ def test_empty_cells_before_a_range_do_not_shorten_it(text: str, name: str) -> N
     assert json.loads(calendar_body(text)) == [["2040-08-06", "2040-08-17", name]]
 
 
+def test_an_empty_first_column_does_not_make_a_later_date_ambiguous() -> None:
+    text = ",date,name,added\n,2026-12-25,Christmas,2026-01-01\n,2027-01-01,New Year,2026-01-01"
+    assert json.loads(calendar_body(text)) == DAYS
+
+
 def test_a_date_in_the_name_of_a_holiday_is_not_parsed_as_its_date() -> None:
     assert json.loads(calendar_body("2026-12-28 for Christmas, 2026-12-26"))[0][:2] == ["2026-12-28", "2026-12-28"]
 
