@@ -5,9 +5,11 @@ Only a running agent contains errors. Everywhere else they are raised, so that a
 
 from __future__ import annotations
 
+from types import TracebackType
+
 import structlog
 
-from meshcron.errors import error_words
+from meshcron.errors import UnknownJob, error_words
 
 INTERNAL_ERROR = "internal error in meshcron, please report it"
 """The event that is logged with the traceback."""
@@ -33,3 +35,27 @@ def contain(error: Exception, job_name: str) -> str:
         _logged_errors.add(cause)
         structlog.get_logger("meshcron").error(INTERNAL_ERROR, job=job_name, exc_info=error)
     return cause
+
+
+class Contained:
+    """A block that describes one job. After an error in it, the code below the block continues with a fallback.
+
+        ticks = []
+        with Contained(job.name, errors):
+            ticks = upcoming(job)
+
+    `errors` gets the cause by the job's name. It belongs to one request, so a repaired job is shown normally at once.
+    """
+
+    def __init__(self, job_name: str, errors: dict[str, str] | None = None) -> None:
+        self._job_name = job_name
+        self._errors = {} if errors is None else errors
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
+        if not isinstance(error, Exception) or isinstance(error, UnknownJob):  # a job may be deleted at any time
+            return False
+        self._errors.setdefault(self._job_name, contain(error, self._job_name))
+        return True

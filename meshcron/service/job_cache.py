@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.cache import Cache
+from meshcron.containment import Contained, contain
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import Execution, Job
 from meshcron.domain.results import FAILURES
@@ -129,14 +130,21 @@ class JobCache:
         return [attrs for attrs, one in self.needing_attention() if one.status == "missed"]
 
     def _scan(self) -> _Scan:
-        """Scans the jobs again only when the log index has changed."""
+        """Scans the jobs again only when the log index has changed, or after an error, which may end at any time."""
         index = self.service.index(), self.service.tables.applied_index()
-        if (known := self._jobs.get(None, index)) is None:
-            found, statuses = self.service.all_job_attributes(), self.statuses(self.service.cluster.cluster_wall_us())
-            troubled = [(one, statuses.of(one)) for one in found if self._may_have_problem(one)]
-            attention = sorted((pair for pair in troubled if pair[1].needs_attention), key=_urgency)
-            known = self._jobs.put(None, index, _Scan(found, attention))
-        return known
+        if (known := self._jobs.get(None, index)) is not None:
+            return known
+        jobs, statuses = self.service.all_job_attributes(), self.statuses(self.service.cluster.cluster_wall_us())
+        troubled = []
+        for attrs in jobs:
+            try:
+                if not self._may_have_problem(attrs):
+                    continue
+            except Exception as error:  # noqa: BLE001 - `Contained` would triple the cost of the usual job
+                statuses.errors[attrs.job.name] = contain(error, attrs.job.name)
+            troubled.append((attrs, statuses.of(attrs)))
+        scan = _Scan(jobs, sorted((pair for pair in troubled if pair[1].needs_attention), key=_urgency))
+        return scan if statuses.errors else self._jobs.put(None, index, scan)
 
     def _may_have_problem(self, attrs: JobAttributes) -> bool:
         health = self.service.catalog.health
@@ -153,8 +161,9 @@ class JobCache:
             jobs = []
         async for attrs in paced([one for one in jobs if not (last_runs.is_known(one) and missed_runs.is_known(one))]):
             if self.service.catalog.named(attrs.job.name) is not None:
-                last_runs.of(attrs)
-                missed_runs.of(attrs)
+                with Contained(attrs.job.name):
+                    last_runs.of(attrs)
+                    missed_runs.of(attrs)
         self.has_results = True
 
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:

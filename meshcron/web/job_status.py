@@ -126,6 +126,8 @@ def mark(status: JobStatus) -> Markup:
 
 def label(status: JobStatus) -> Markup:
     """The icon and the word of a status."""
+    if status.error and status.status == "unrunnable":  # the job may well run
+        return states.status(status.status, word="cannot be shown")
     return states.status(state(status), resolved=not status.needs_attention, warning_code=warning_code(status))
 
 
@@ -137,6 +139,8 @@ def note(status: JobStatus, times: Times) -> str:
 
 def summary(status: JobStatus, times: Times) -> Markup:
     """A status in a few words: `OK nas is asleep`, `failed running again`, `waiting for nas`."""
+    if status.error:
+        return join(label(status), " ", tag("small", f"internal error: {status.error}"))
     detail = "no matching machine" if status.note == NO_MATCH else note(status, times)
     match status.status:
         case "waiting" | "no_report" if not status.needs_attention:

@@ -262,6 +262,7 @@ class Page(Handler):
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.session),
             "others": self._others(members),
+            "job_errors": self.job_errors,
             "outdated": self._outdated() if signed_in else [],
             "asleep": {one.name for one in members if one.is_asleep},
             "has_standalone": bool(self.context.service.catalog.holders.by_job),

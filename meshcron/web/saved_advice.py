@@ -7,12 +7,14 @@ from urllib.parse import parse_qsl, urlencode
 
 from msgspec.structs import replace
 
+from meshcron.containment import Contained
+from meshcron.domain.commands import JobView
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Job
 from meshcron.service.advice import parent_edits, timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
-from meshcron.service.advice.writes import blocked_children, managed_by_apply
+from meshcron.service.advice.writes import blocked_children, managed_by_apply, not_checked
 from meshcron.service.service import Service
 from meshcron.web.page import Page
 
@@ -22,6 +24,12 @@ WARNED_MAX = 10
 
 def parameters(service: Service, old: Job, job: Job) -> dict[str, str]:
     """The query parameters that the next page needs to show the advice; none if there can be no advice."""
+    with Contained(job.name):
+        return _parameters(service, old, job)
+    return {"saved": "1"}
+
+
+def _parameters(service: Service, old: Job, job: Job) -> dict[str, str]:
     query: dict[str, str] = {}
     if timing.of_edit(service, old, job):
         query |= {"old_jitter": str(old.jitter), "enabled": "1" if old.disabled else ""}
@@ -37,6 +45,13 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
     service, is_refresh = page.context.service, "X-Page-State" in page.request.headers
     if "saved" not in page.query or is_refresh or not page.may("editor") or not (view := service.find_job(name)):
         return []
+    with page.contained(name):
+        return await _after_save(page, view)
+    return [("warning", not_checked(page.job_errors[name]), "")]
+
+
+async def _after_save(page: Page, view: JobView) -> list[tuple[str, str, str]]:
+    service, name = page.context.service, view.job.name
     review = Review(service, hints=True)
     await review.list_containers([view.job], BRIEF_WAIT_SECONDS)
     await review.list_projects([view.job])
@@ -68,8 +83,11 @@ def _of_toggle(service: Service, name: str) -> list[str]:
     attrs = service.catalog.named(name)
     if attrs is None:
         return []
-    passed = [one.message(name, "form") for one in timing.passed_time(service, attrs.job)]
-    return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) + passed
+    errors: dict[str, str] = {}
+    with Contained(name, errors):
+        passed = [one.message(name, "form") for one in timing.passed_time(service, attrs.job)]
+        return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) + passed
+    return [f"{name}: {not_checked(errors[name])}"]
 
 
 def _of_write(review: Review, job: Job) -> list[Advice]:

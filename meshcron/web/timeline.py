@@ -7,6 +7,7 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import NamedTuple
 
+from meshcron.containment import Contained
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
@@ -66,13 +67,21 @@ class Row(NamedTuple):
 
 
 class Timeline:
-    """The timeline at one moment. `statuses` has each job's status by its uid; `stalled` has the stalled runs."""
+    """The timeline at one moment. `statuses` has each job's status by its uid; `stalled` has the stalled runs.
+
+    A row that cannot be drawn stays empty, and `errors` gets the cause.
+    """
 
     def __init__(
-        self, job_cache: JobCache, times: Times, statuses: Mapping[int, JobStatus], stalled: Collection[str]
+        self,
+        job_cache: JobCache,
+        times: Times,
+        statuses: Mapping[int, JobStatus],
+        stalled: Collection[str],
+        errors: dict[str, str],
     ) -> None:
         self._service, self._job_cache, self._times = job_cache.service, job_cache, times
-        self._statuses, self._stalled = statuses, stalled
+        self._statuses, self._stalled, self._errors = statuses, stalled, errors
 
     async def render(
         self,
@@ -178,6 +187,11 @@ class Timeline:
         return [jobs[at] for at in sorted(best)]
 
     async def _row(self, attributes: JobAttributes, window: Window) -> Row:
+        with Contained(attributes.job.name, self._errors):
+            return await self._drawn_row(attributes, window)
+        return Row(attributes.job.name, self._statuses[attributes.uid], 0, 0, 0, Markup(), is_pruned=False)
+
+    async def _drawn_row(self, attributes: JobAttributes, window: Window) -> Row:
         name, times, cache = attributes.job.name, self._times, self._job_cache.pictures
         found = await day_of(self._job_cache, attributes, window, times.now_us)
         own = {run.run_id for run in found.runs if run.run_id in self._stalled}

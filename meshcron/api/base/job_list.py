@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, starmap
+from itertools import chain
 from operator import itemgetter
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 from msgspec.structs import replace
 
 from meshcron.api.base.encoded_jobs import EncodedJob, EncodedJobs
 from meshcron.api.base.parameters import TAGS, Pairs, Parameter
 from meshcron.cache import SharedResults
+from meshcron.containment import Contained, contain
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
@@ -24,6 +25,7 @@ from meshcron.service.health.status import Statuses
 from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.schema import fields, views
+from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Name, about, one_of
 from meshcron.service.schema.query import Paging, Query
@@ -59,6 +61,11 @@ QUERY = (
 
 Key = Callable[[JobAttributes], Any]
 Test = Callable[[JobAttributes], bool]
+MoreKeys = Callable[[JobView], JsonObject]
+"""Computes the keys that a request adds to the JSON of a job."""
+
+Rendered = TypeVar("Rendered")
+Value = TypeVar("Value")
 
 COLUMNS: Mapping[str, Key] = {
     "id": lambda attrs: attrs.job.name,
@@ -143,13 +150,16 @@ class JobLists:
     def _expire_shared(self) -> None:
         self._shared = None
 
-    def show(self, view: JobView) -> JobJson:
+    def show(self, view: JobView, more: MoreKeys | None = None) -> JobJson:
         """Renders one job for a response, with the fields that come from its executions."""
-        return views.job(*self._inputs(view))
+        try:
+            return _render(more, self._inputs(view))
+        except Exception as error:  # noqa: BLE001 - it concerns only this job
+            return self._with_error(view, error)
 
-    def rendered(self, names: Sequence[str]) -> Iterator[JobJson]:
+    def rendered(self, names: Sequence[str], more: MoreKeys | None = None) -> Iterator[JobJson]:
         """Like `show`, for those of these jobs that still exist when the iterator reaches them."""
-        return starmap(views.job, self._listed_inputs(names))
+        return self._listed(names, partial(_render, more))
 
     def encoded(self, names: Sequence[str]) -> Iterator[EncodedJob | JobJson]:
         """Like `rendered`, but an unchanged job comes from the cache. Use the items only for compact JSON."""
@@ -157,10 +167,12 @@ class JobLists:
         if all_names is not self._pruned_for:  # a job was added, deleted or renamed
             self._encoded.keep_only(self._service.catalog.uids)
             self._pruned_for = all_names
-        return map(self._encoded.render, self._listed_inputs(names))
+        return self._listed(names, self._encoded.render)
 
-    def _listed_inputs(self, names: Sequence[str]) -> Iterator[views.JobInputs]:
-        """The inputs of each job of a list. One query finds the few jobs among many whose skip reason must be read."""
+    def _listed(
+        self, names: Sequence[str], render: Callable[[views.JobInputs], Rendered]
+    ) -> Iterator[Rendered | JobJson]:
+        """Renders each job of a list. One query finds the few jobs among many whose skip reason must be read."""
         service, catalog = self._service, self._service.catalog
         statuses, notes = self.statuses(), MachineNotes(service)
         skipped_uids: set[int] = set()
@@ -172,7 +184,17 @@ class JobLists:
                 uids = map(catalog.uids.get, names[position:checked_until])
                 skipped_uids = service.tables.last_skipped(list(filter(None, uids)))
             if view := catalog.job_view(name):
-                yield self._inputs(view, statuses, notes, may_be_skipped=view.uid in skipped_uids)
+                try:
+                    yield render(self._inputs(view, statuses, notes, may_be_skipped=view.uid in skipped_uids))
+                except Exception as error:  # noqa: BLE001 - `Contained` would exceed the call budget of a list
+                    yield self._with_error(view, error)
+
+    def _with_error(self, view: JobView, error: Exception) -> JobJson:
+        """The JSON of a job whose description has failed. It is never cached."""
+        cause, statuses = contain(error, view.job.name), self.statuses()
+        statuses.errors[view.job.name] = cause
+        attrs = self._service.catalog.named(view.job.name)  # None if the request has deleted the job
+        return views.job_with_error(view, statuses.of(attrs) if attrs else None)
 
     def _inputs(
         self,
@@ -194,7 +216,7 @@ class JobLists:
         armed_wall_us = self._armed_us(attrs) if attrs else None
         wait_reason = service.wait_reason(view.uid)
         waits_for = catalog.waits_for(view.uid)
-        status = (statuses or self._shared_statuses()).of(attrs) if attrs and last_run else None
+        status = (statuses or self._shared_statuses()).compute(attrs) if attrs and last_run else None
         standalone_state = None
         if view.job.standalone or view.uid in catalog.holders.by_job:
             notes = notes or MachineNotes(service)
@@ -234,7 +256,7 @@ class JobLists:
 
     async def _find(self, wanted: Test | None, page: Paging) -> list[str]:
         """The names of all jobs that pass the filter, in the requested order."""
-        key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
+        key = _or_else("", self._service.job_status) if page.sort == STATUS else COLUMNS[page.sort or "name"]
         names, named = self._service.job_names(), self._service.catalog.named
         pairs = (
             (key(attrs), name) if (attrs := named(name)) is not None and (wanted is None or wanted(attrs)) else None
@@ -246,7 +268,7 @@ class JobLists:
         return [name for _, name in in_order(chain(*parts))]
 
     def _filter(self, query: Query) -> Test | None:
-        """The test for the filters of a query; None if there are no filters."""
+        """The test for the filters of a query; None if there are no filters. An error does not hide a job."""
         tests: list[Test] = []
         if words := (query.text("q") or "").casefold():
             tests.append(lambda attrs: any(words in text.casefold() for text in attrs.job.searched))
@@ -255,11 +277,11 @@ class JobLists:
         if status := query.text("status"):
             fields.choice(*STATUSES)(status, "status")
             status = "" if status == UNTRIGGERED else status
-            tests.append(lambda attrs: self._service.job_status(attrs) == status)
+            tests.append(_or_else(True, lambda attrs: self._service.job_status(attrs) == status))
         if state := query.text("state"):
             fields.choice(*STATUSES)(state, "state")
             state = "" if state == UNTRIGGERED else state
-            tests.append(lambda attrs: self.state(attrs) == state)
+            tests.append(_or_else(True, lambda attrs: self.state(attrs) == state))
         if health := query.text("health"):
             fields.choice(*WORDS)(health, "health")
             statuses = self.statuses()
@@ -270,7 +292,7 @@ class JobLists:
         no_agent = query.flag("no_agent")
         if no_agent is not None:
             can_run = self._service.runnable()
-            tests.append(lambda attrs: can_run(attrs.job) is not no_agent)
+            tests.append(_or_else(True, lambda attrs: can_run(attrs.job) is not no_agent))
         asleep = query.flag("asleep")
         if asleep is not None:
             status_of = self.statuses().of
@@ -280,6 +302,22 @@ class JobLists:
         if metadata := set(query.members("metadata")):
             tests.append(lambda attrs: metadata <= (attrs.job.metadata or {}).items())
         return (lambda attrs: all(test(attrs) for test in tests)) if tests else None
+
+
+def _render(more: MoreKeys | None, inputs: views.JobInputs) -> JobJson:
+    job = views.job(*inputs)
+    return job | more(inputs[0]) if more else job
+
+
+def _or_else(fallback: Value, compute: Callable[[JobAttributes], Value]) -> Callable[[JobAttributes], Value]:
+    """A filter or sort key that has the value `fallback` for a job for which it fails."""
+
+    def contained(attrs: JobAttributes) -> Value:
+        with Contained(attrs.job.name):
+            return compute(attrs)
+        return fallback
+
+    return contained
 
 
 def _by_name(page: Paging) -> bool:

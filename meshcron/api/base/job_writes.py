@@ -18,7 +18,7 @@ from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_j
 from meshcron.service.advice import one_shots, parent_edits, timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import Review
-from meshcron.service.advice.writes import dropped_fields, paused_cluster
+from meshcron.service.advice.writes import dropped_fields, not_checked, paused_cluster
 from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson
@@ -111,15 +111,21 @@ def etag(view: JobView) -> str:
 def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) -> JobJson:
     """A job as a response. Sets its revision as the ETag."""
     handler.set_header("ETag", etag(view))
-    job = handler.context.job_lists.show(view)
-    is_read = handler.request.method == "GET" or "hints" in handler.query
-    if is_read and view.job.parent_jobs and (rounds := handler.context.service.schedules.rounds(view.job)):
-        job = job | {"pairing": rounds.describe()}
+    has_pairing = view.job.parent_jobs and (handler.request.method == "GET" or "hints" in handler.query)
+    job = handler.context.job_lists.show(view, partial(_pairing, handler) if has_pairing else None)
     return job | {"warnings": warnings} if warnings else job
 
 
+def _pairing(handler: Handler, view: JobView) -> JsonObject:
+    rounds = handler.context.service.schedules.rounds(view.job)
+    return {"pairing": rounds.describe()} if rounds else {}
+
+
 def write_response(handler: Handler, response: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
-    """The response to a write. Its headers say when the change takes effect and which executions are open."""
+    """The response to a write. Its headers say when the change takes effect and which executions are open.
+
+    The write is done, so an error in the advice on it must be `contained`. It becomes a warning.
+    """
     if response.holds_from_wall_us:
         handler.set_header("X-Meshcron-From", instant_text(response.holds_from_wall_us))
     if response.open_executions:
@@ -127,7 +133,9 @@ def write_response(handler: Handler, response: JobResponse, warnings: Sequence[s
     if response.run_id:
         handler.set_header("X-Meshcron-Run", response.run_id)
     if response.run_id and not is_backfill_run(response.run_id):  # the plan of a rerun already has this warning
-        warnings = [*warnings, *(one for one in one_shots.of_manual_run(response.view) if one not in warnings)]
+        with handler.contained(response.view.job.name):
+            warnings = [*warnings, *(one for one in one_shots.of_manual_run(response.view) if one not in warnings)]
+    warnings = [*warnings, *map(not_checked, handler.job_errors.values())]
     job = job_response(handler, response.view, warnings)
     if "Idempotency-Key" in handler.request.headers:
         job.pop("health", None)  # it changes without the job, and a repeated request must get the same response
@@ -148,15 +156,16 @@ async def advised_response(
     `stored` is the job before the write.
     """
     service, job = handler.context.service, response.view.job
-    review = Review(service, hints="hints" in handler.query)
-    pairings: list[Advice] = []
-    if "hints" in handler.query:  # a user reads the advice, and the job is already stored
-        await review.list_projects([job])
-        if stored and service.schedules.is_rescheduled_parent(stored.job, job):
-            pairings = parent_edits.pairings(service, job.name)
     warnings, hints = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()], list[str]()
-    for one in review.of_write(job, body if is_patch else None) + pairings:
-        (hints if one.level == "hint" else warnings).append(one.message(job.name, "command"))
+    with handler.contained(job.name):
+        review = Review(service, hints="hints" in handler.query)
+        pairings: list[Advice] = []
+        if "hints" in handler.query:  # a user reads the advice, and the job is already stored
+            await review.list_projects([job])
+            if stored and service.schedules.is_rescheduled_parent(stored.job, job):
+                pairings = parent_edits.pairings(service, job.name)
+        for advice in review.of_write(job, body if is_patch else None) + pairings:
+            (hints if advice.level == "hint" else warnings).append(advice.message(job.name, "command"))
     result = write_response(handler, response, warnings + more)
     return result | {"hints": hints} if hints else result
 
@@ -164,8 +173,11 @@ async def advised_response(
 def edit_warnings(handler: Handler, stored: JobView | None, response: JobResponse) -> list[str]:
     """The warnings that depend on the job as it was `stored` before a write."""
     job = response.view.job
-    found = timing.of_edit(handler.context.service, stored.job, job) if stored else []
-    return [one.message(job.name, "command") for one in found]
+    if stored:
+        with handler.contained(job.name):
+            found = timing.of_edit(handler.context.service, stored.job, job)
+            return [advice.message(job.name, "command") for advice in found]
+    return []
 
 
 async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
@@ -176,10 +188,11 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
     response = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
-    more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
-    more += edit_warnings(handler, stored, response) + await undelivered(service, [response.view.uid])
-    if "runoncreate" in handler.query:
-        more += one_shots.of_manual_run(response.view)
+    with handler.contained(response.view.job.name):
+        more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
+        more += edit_warnings(handler, stored, response) + await undelivered(service, [response.view.uid])
+        if "runoncreate" in handler.query:
+            more += one_shots.of_manual_run(response.view)
     return await advised_response(handler, response, body, more, stored=stored, is_patch=False)
 
 

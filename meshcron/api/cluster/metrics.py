@@ -10,6 +10,7 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
+from meshcron.containment import Contained
 from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import EtcdHealth
@@ -163,6 +164,12 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
     statuses = lists.statuses()
 
     def add_job(name: str) -> None:
+        with Contained(name, statuses.errors):
+            for view in service.jobs([name]):
+                _add_job(metrics, view, service.cluster.run_counts(view.uid))
+                if view.job.standalone:
+                    silent = sum(one.is_silent for one in service.catalog.holders.of(view.uid))
+                    metrics.add("job_unreported_machines", silent, label("job_name", name))
         if attrs := service.catalog.named(name):
             status = statuses.of(attrs)
             labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
@@ -171,11 +178,6 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
             metrics.add("job_failed", int(has_failed), label("job_name", name))
             if status.warning_code is not None and not attrs.job.disabled:
                 metrics.add("job_warning_exit_code", status.warning_code, label("job_name", name))
-        for view in service.jobs([name]):
-            _add_job(metrics, view, service.cluster.run_counts(view.uid))
-            if view.job.standalone:
-                silent = sum(one.is_silent for one in service.catalog.holders.of(view.uid))
-                metrics.add("job_unreported_machines", silent, label("job_name", name))
 
     for _ in batches(map(add_job, service.job_names())):
         await lists.turnstile.wait()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
@@ -12,6 +14,7 @@ from meshcron.pacing import paced
 from meshcron.service.advice.engine_exec import needs_project
 from meshcron.service.advice.remedies import Advice, Level, Style
 from meshcron.service.advice.review import Review
+from meshcron.service.advice.writes import not_checked
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Name, about
 
@@ -36,8 +39,7 @@ class AdviceHandler(Handler):
         review, jobs = Review(self.context.service, hints=False), _enabled(self)
         if self.caller.may("editor"):  # a viewer may not list containers
             await review.list_projects([job async for job in paced(jobs) if needs_project(job)])
-        found = [(job, one) async for job in paced(jobs) for one in review.of_stored(job)]
-        return self.table([advice_json(job, one, "command") for job, one in found])
+        return await _listed(self, jobs, review.of_stored)
 
 
 class ContainerAdviceHandler(Handler):
@@ -53,8 +55,17 @@ class ContainerAdviceHandler(Handler):
         jobs = _enabled(self) if name is None else [service.job(fields.name(name, "job")).job]
         review = Review(service, hints=False)
         await review.list_containers(jobs)
-        found = [(job, review.of_container(job, trusts_offline=name is None)) async for job in paced(jobs)]
-        return self.table([advice_json(job, one, "command") for job, theirs in found for one in theirs])
+        return await _listed(self, jobs, partial(review.of_container, trusts_offline=name is None))
+
+
+async def _listed(handler: Handler, jobs: Sequence[Job], advise: Callable[[Job], list[Advice]]) -> Listing[AdviceJson]:
+    rows: list[AdviceJson] = []
+    async for job in paced(jobs):
+        with handler.contained(job.name):
+            rows += [advice_json(job, advice, "command") for advice in advise(job)]
+        if cause := handler.job_errors.get(job.name):
+            rows.append(advice_json(job, Advice("", not_checked(cause)), "command"))
+    return handler.table(rows)
 
 
 def _enabled(handler: Handler) -> list[Job]:

@@ -19,7 +19,7 @@ from meshcron.service.actions.job_sets import Change, JobMistake, JobSet, apply_
 from meshcron.service.advice import timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
-from meshcron.service.advice.writes import other_source, paused_cluster
+from meshcron.service.advice.writes import not_checked, other_source, paused_cluster
 from meshcron.service.job_metadata import source_of
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject, kind
@@ -108,11 +108,15 @@ class ApplyHandler(Handler):
         parent_edits = jobs.parent_edits()
         async for change in paced(jobs.changes):
             job = jobs.job(change.name)
-            found = review.of_write(job, {} if change.action == "same" else None, from_file=True)
-            found += review.of_container(job) if job.name in checked else ()
-            found += [Advice("", text) for text in paused_cluster(service)] if change.action == "create" else ()
-            if change.action == "change" and (stored := service.catalog.named(job.name)):
-                found += other_source(job, source) + timing.of_edit(service, stored.job, job, parent_edits)
+            found: list[Advice] = []
+            with self.contained(job.name):
+                found += review.of_write(job, {} if change.action == "same" else None, from_file=True)
+                found += review.of_container(job) if job.name in checked else ()
+                found += [Advice("", text) for text in paused_cluster(service)] if change.action == "create" else ()
+                if change.action == "change" and (stored := service.catalog.named(job.name)):
+                    found += other_source(job, source) + timing.of_edit(service, stored.job, job, parent_edits)
+            if cause := self.job_errors.get(job.name):
+                found.append(Advice("", not_checked(cause)))
             results.append(_change_json(change, job, found))
         return results
 

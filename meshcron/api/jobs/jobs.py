@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from http import HTTPStatus
 from typing import Annotated, Literal, TypedDict, cast
 
@@ -28,6 +29,7 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT, LOCATION, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import runs
 from meshcron.api.runs.waiting import WaitingHandler
+from meshcron.domain.commands import JobView
 from meshcron.errors import MissingField
 from meshcron.pacing import batches
 from meshcron.service.actions.delivery import undelivered
@@ -78,9 +80,11 @@ class JobsHandler(Handler):
         lists = self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
         names, total = await lists.choose(self.query)
-        if recent or self.pretty or self._short_format:
-            jobs = (job | self._recent(str(job["name"]), recent) for job in lists.rendered(names))
-            return Listing(batches(jobs), total)
+        if recent:
+            jobs = lists.rendered(names, partial(self._recent, recent))
+            return Listing(batches(map(_with_recent_keys, jobs)), total)
+        if self.pretty or self._short_format:
+            return Listing(batches(lists.rendered(names)), total)
         # All callers share the cached JSON, so it must not depend on the caller or the query.
         return cast("Listing[JobJson]", Listing(batches(lists.encoded(names)), total))
 
@@ -97,9 +101,9 @@ class JobsHandler(Handler):
         await self.context.job_lists.turnstile.wait()
         return True
 
-    def _recent(self, name: str, count: int) -> JsonObject:
+    def _recent(self, count: int, view: JobView) -> JsonObject:
         """The extra keys of `?recent=`: the schedule in words, the usual duration and the last runs."""
-        attrs = self.context.service.catalog.named(name) if count else None
+        attrs = self.context.service.catalog.named(view.job.name)
         if attrs is None:
             return {}
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
@@ -110,6 +114,11 @@ class JobsHandler(Handler):
             if run.warning_code is not None:
                 recent[-1]["warning_exit_code"] = run.warning_code
         return {"words": job_cache.ahead(attrs.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
+
+
+def _with_recent_keys(job: JobJson) -> JobJson:
+    """Clients rely on the keys of `?recent=`, so a job whose description has failed gets empty ones."""
+    return job if "recent" in job else job | {"words": job["schedule"], "usual_ms": 0, "recent": []}
 
 
 class JobHandler(WaitingHandler):
@@ -140,11 +149,11 @@ class JobHandler(WaitingHandler):
     @operation(Section.JOBS, "editor", "Change some fields of a job", HINTS, *JOB_EDIT, body=JobInput)
     async def patch(self, name: str) -> JobJson:
         """The body is a JSON merge patch (RFC 7396)."""
-        body, ignored = forms.with_valid_description(self.body(), None)
+        body, warnings = forms.with_valid_description(self.body(), None)
         stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
-        behind = edit_warnings(self, stored, result) + await undelivered(self.context.service, [result.view.uid])
-        return await advised_response(self, result, body, ignored + behind, stored=stored, is_patch=True)
+        warnings += edit_warnings(self, stored, result) + await undelivered(self.context.service, [result.view.uid])
+        return await advised_response(self, result, body, warnings, stored=stored, is_patch=True)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT, short=short.removed_job)
     async def delete(self, name: str) -> JobJson:
@@ -165,8 +174,10 @@ class ToggleHandler(Handler):
         stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
         behind = await undelivered(self.context.service, [result.view.uid], stops=result.view.job.disabled)
-        blocked = blocked_children(self.context.service, result.view.job) + edit_warnings(self, stored, result)
-        return write_response(self, result, managed_by_apply(result.view.job) + blocked + behind)
+        warnings = []
+        with self.contained(name):
+            warnings = managed_by_apply(result.view.job) + blocked_children(self.context.service, result.view.job)
+        return write_response(self, result, warnings + edit_warnings(self, stored, result) + behind)
 
 
 class RenameHandler(Handler):
@@ -179,8 +190,10 @@ class RenameHandler(Handler):
         stored, new_name = service.find_job(fields.name(name, "name")), fields.name(given, "new_name")
         required = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
         result = await rename_job(service, self.caller, name, new_name, if_revision=required, key=self.key)
-        behind = await undelivered(service, [result.view.uid])
-        return write_response(self, result, managed_children(service, result.view) + behind)
+        warnings = await undelivered(service, [result.view.uid])
+        with self.contained(new_name):
+            warnings = managed_children(service, result.view) + warnings
+        return write_response(self, result, warnings)
 
 
 class SeenHandler(Handler):

@@ -56,10 +56,11 @@ class UpcomingHandler(Handler):
         ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
         async for name in paced({tick.name for tick in ticks[page.start :]}):
-            attrs = self.context.service.catalog.named(name)
-            usual_ms[name] = usual_us(job_cache.runs(attrs, now_us)) // 1000 if attrs else 0
+            if attrs := self.context.service.catalog.named(name):
+                with self.contained(name):
+                    usual_ms[name] = usual_us(job_cache.runs(attrs, now_us)) // 1000
         rows: list[JobTickJson] = [
-            {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
+            {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms.get(tick.name, 0)}
             for tick in ticks[page.start :]
         ]
         return Listing([rows])

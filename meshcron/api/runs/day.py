@@ -14,6 +14,7 @@ from meshcron.pacing import paced
 from meshcron.service.reads.day import JobDay, day_of, jobs_of_day
 from meshcron.service.schema.json_types import From, Time, about
 from meshcron.service.schema.query import Query
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Mark, Window, hours_around, marks
 from meshcron.text.times import instant_text
 
@@ -43,6 +44,7 @@ class JobDayJson(TypedDict):
     marks: list[MarkJson]
     next: list[Time]
     kept_from: NotRequired[Annotated[Time, about("Of older runs, the history has at most some failures.")]]
+    error: NotRequired[Annotated[str, about("The cause, if an internal error keeps the row from being shown.")]]
 
 
 class DayHandler(Handler):
@@ -64,11 +66,14 @@ class DayHandler(Handler):
         first, others = jobs_of_day(job_cache, window)
         length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
         chosen = [*first, *others][page.start : page.start + length]
-        rows = [
-            _row(attrs.job.name, await day_of(job_cache, attrs, window, now_us), now_us)
-            async for attrs in paced(chosen)
-        ]
+        rows = [await self._contained_row(attrs, window, now_us) async for attrs in paced(chosen)]
         return Listing(([row] for row in rows), len(first) + len(others))
+
+    async def _contained_row(self, attrs: JobAttributes, window: Window, now_us: int) -> JobDayJson:
+        name = attrs.job.name
+        with self.contained(name):
+            return _row(name, await day_of(self.context.job_cache, attrs, window, now_us), now_us)
+        return {"job": name, "marks": [], "next": [], "error": self.job_errors[name]}
 
 
 def _parse_query(query: Query, now_us: int) -> Window:

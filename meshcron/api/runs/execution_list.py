@@ -6,8 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
 from typing import Annotated, Any
 
+from msgspec.structs import replace
+
 from meshcron.api.base.operation import Listing
 from meshcron.api.base.parameters import Parameter
+from meshcron.containment import Contained
 from meshcron.domain.model import Execution, Selection
 from meshcron.errors import InvalidRequest, UnknownJob
 from meshcron.pacing import batches
@@ -40,8 +43,18 @@ def of_any_jobs(
     service: Service, executions: Sequence[Execution], limit: int | None, total: int | None = None
 ) -> Listing[ExecutionJson]:
     """Renders executions that were already read and paged."""
-    rows = (execution_json(each, service.job_name(each.uid), output_limit=limit) for each in executions)
+    rows = (_row(execution, service.job_name(execution.uid), limit) for execution in executions)
     return Listing(batches(rows), total)
+
+
+def _row(execution: Execution, name: str, limit: int | None) -> ExecutionJson:
+    """An execution that cannot be described keeps its IDs and its status, and its reason names the cause."""
+    errors: dict[str, str] = {}
+    with Contained(name, errors):
+        return execution_json(execution, name, output_limit=limit)
+    reason = f"its details cannot be shown because of an internal error: {errors[name]}"
+    bare = replace(execution, scheduled_wall_us=0, until_wall_us=0, env=None, usage=None, reason=reason)
+    return execution_json(bare, name, output_limit=limit)
 
 
 def of_job(service: Service, name: str, page: Paging, limit: int | None, only: Selection) -> Listing[ExecutionJson]:

@@ -151,7 +151,10 @@ async def start(handler: WaitingHandler, name: str, on: tuple[str, ...] = ()) ->
         check(handler.request.headers, service.job(name).revision)
     seconds = handler.wait_seconds()
     started = await run_job(service, handler.caller, name, env=env, on=on, key=handler.key)
-    return await run_response(handler, started, seconds, variable_warnings(service, name, env))
+    warnings: Sequence[str] = ()
+    with handler.contained(name):
+        warnings = variable_warnings(service, name, env)
+    return await run_response(handler, started, seconds, warnings)
 
 
 async def run_response(

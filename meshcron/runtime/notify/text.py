@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, tzinfo
 from types import MappingProxyType
 from urllib.parse import quote
@@ -13,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.containment import Contained
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of, last_steps
 from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
@@ -347,10 +349,9 @@ def _description(notice: Notice, *, is_alone: bool) -> Iterator[str]:
 
 def _zone(notice: Notice) -> tzinfo:
     """The time zone of the notice's job. An alert must also be sent by a machine whose tzdata lacks that zone."""
-    try:
+    with Contained(notice.job), suppress(ZoneInfoNotFoundError):
         return ZoneInfo(notice.timezone) if notice.timezone else UTC
-    except ZoneInfoNotFoundError:
-        return UTC
+    return UTC
 
 
 def _when(notice: Notice, zone: tzinfo) -> Iterator[str]:

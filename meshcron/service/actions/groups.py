@@ -72,7 +72,7 @@ class Failures:
         if (attrs := self._service.catalog.named(name)) is None:
             return
         try:
-            if not (status := self._statuses.of(attrs)).needs_attention:
+            if not (status := self._statuses.compute(attrs)).needs_attention:
                 self.done += [name] if status.status == "acknowledged" else []
             elif status.status != "failed" or status.problems[0].index > seen_index:
                 self.left_out[name] = NEWER  # the run's id alone would not reveal a failure on another machine
@@ -91,7 +91,7 @@ def _plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, n
     attrs = service.catalog.named(name)
     if attrs is None or attrs.job.disabled:
         return "disabled or deleted"
-    run_id = next((one.run_id for one in statuses.of(attrs).problems if one.status in FAILURES), None)
+    run_id = next((one.run_id for one in statuses.compute(attrs).problems if one.status in FAILURES), None)
     if run_id is None:
         return "no longer failing"
     if attrs.job.paused_until > service.cluster.cluster_wall_us() and not pausing_failures(attrs.job):

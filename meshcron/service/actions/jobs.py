@@ -128,7 +128,7 @@ async def acknowledge(
     attrs = service.catalog.named(name)
     if attrs is None:
         raise UnknownJob(name)
-    status, index = job_cache.statuses(now_us).of(attrs), service.index()
+    status, index = job_cache.statuses(now_us).compute(attrs), service.index()
     failed = max((one for one in status.problems if one.status in FAILURES), key=_recency, default=None)
     missed = missed_run(status.problems)
     if not (status.problems or status.overdue_wall_us):

@@ -54,6 +54,11 @@ def runs_of_deleted(service: Service, name: str) -> list[Advice]:
     return [Advice("", text, (f"enable the job after that run, or meshcron kill {min(one.run_id for one in found)}",))]
 
 
+def not_checked(cause: str) -> str:
+    """The warning that replaces the advice on a job if computing it has failed."""
+    return f"the job was not checked for likely mistakes because of an internal error: {cause}"
+
+
 def paused_cluster(service: Service) -> list[str]:
     """A warning for a job that is created while the whole cluster is paused."""
     whole, _ = service.pauses()

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from meshcron.cache import Cache
+from meshcron.containment import Contained
 from meshcron.domain.excerpts import last_line
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Execution
@@ -47,12 +48,13 @@ class FailureGroups:
         return groups_of(await self.failed(jobs))
 
     async def failed(self, jobs: Iterable[tuple[JobAttributes, JobStatus]]) -> list[FailedJob]:
-        """Those of these jobs whose status is `failed`."""
+        """Those of these jobs whose status is `failed`. A job whose failure cannot be read is in no group."""
         failed, on_disk = [], self._service.tables.applied_index()
-        async for attrs, status in paced(pair for pair in jobs if pair[1].status == "failed"):
+        async for attrs, status in paced(pair for pair in jobs if pair[1].status == "failed" and not pair[1].error):
             version = attrs.job, status.problems, status.problems[0].index <= on_disk
             known = self._known.get(attrs.uid, version)
-            failed.append(known or self._known.put(attrs.uid, version, self._read(attrs, status)))
+            with Contained(attrs.job.name):
+                failed.append(known or self._known.put(attrs.uid, version, self._read(attrs, status)))
         return failed
 
     def _read(self, attrs: JobAttributes, status: JobStatus) -> FailedJob:

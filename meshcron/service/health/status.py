@@ -6,7 +6,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from meshcron.containment import Contained, contain
 from meshcron.domain.health import UNREPORTED, Health, Problem, RunWarning, overdue_words, problems_of
 from meshcron.domain.model import Job, Status
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
@@ -65,6 +67,8 @@ class JobStatus(Struct, frozen=True):
     """True if it is `waiting` as a user asked, and has plenty of time left."""
     warning_code: int | None = None
     """The exit code, if the last success on one of its machines had a warning. That is no reason for `is_warning`."""
+    error: str = ""
+    """The cause, if describing the job has failed in this request. Such a job always needs attention."""
 
     @property
     def is_warning(self) -> bool:
@@ -104,9 +108,45 @@ class Statuses:
         self._from_history = None if catalog.health.is_derived else from_history
         self._holds = Holds(catalog, members, now_us, notes, is_blacked_out, shows_retries=not self._from_history)
         self._plain: dict[object, JobStatus] = {}
+        self.errors: dict[str, str] = {}
+        """The cause for each job that the request has failed to describe, by name. `Contained` adds to it."""
 
     def of(self, attrs: JobAttributes) -> JobStatus:
-        """The status of a job.
+        """The status of a job. After an error, here or elsewhere in the request, it names the cause."""
+        if not self.errors or attrs.job.name not in self.errors:
+            try:
+                return self.compute(attrs)
+            except Exception as error:  # noqa: BLE001 - `Contained` would triple the cost of the usual job
+                self.errors[attrs.job.name] = contain(error, attrs.job.name)
+        return self._with_error(attrs, self.errors[attrs.job.name])
+
+    def _with_error(self, attrs: JobAttributes, cause: str) -> JobStatus:
+        """A problem of the job that needs attention keeps its status, as far as that can still be found."""
+        status = None
+        with Contained(attrs.job.name):
+            status = self.compute(attrs)
+        if status is None:
+            with Contained(attrs.job.name):
+                status = self._from_problems(attrs)
+        status = status or JobStatus("unrunnable", ())
+        note = f"cannot be shown because of an internal error: {cause}"
+        if status.needs_attention:
+            return replace(status, why=(*status.why, f" Its details {note}."), note=f"its details {note}", error=cause)
+        why = (f"The job {note}.",)
+        return replace(status, status="unrunnable", why=why, needs_attention=True, note=note, error=cause)
+
+    def _from_problems(self, attrs: JobAttributes) -> JobStatus | None:
+        """The status by the health records alone; None if they have nothing that needs attention."""
+        records = self._catalog.health.by_job.get(attrs.uid, {}).values()
+        problems = sorted((found for health in records for found in problems_of(attrs.job, health)), key=_newest_first)
+        trouble = None if attrs.job.disabled else self._trouble(attrs, records, problems, with_acknowledged=False)
+        if trouble is None:
+            return None
+        result = next((problem.status for problem in problems if problem.status in FAILURES), "")
+        return JobStatus(trouble.status, trouble.why, result, needs_attention=True, problems=tuple(problems))
+
+    def compute(self, attrs: JobAttributes) -> JobStatus:
+        """The status of a job, for a caller that acts on it or contains errors itself.
 
         That of most jobs follows from their last result and their machines alone, so such jobs share one status. The
         Overview calls this for every job, so the usual path makes few calls.

@@ -6,9 +6,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from meshcron.containment import Contained
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.notices import NAMES_MAX, Message
-from meshcron.service.health.status import Statuses
+from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.health.words import WORDS
 from meshcron.service.service import Service
 
@@ -29,5 +30,11 @@ def with_statuses(service: Service, message: Message, time: Callable[[int], str]
         and (status := statuses.of(attrs)).needs_attention
     ]
     found.sort(key=lambda item: item[:2])
-    lines = tuple(f"{name}: {status.reason(time)}" for _, name, status in found[:NAMES_MAX])
+    lines = tuple(_line(name, status, time) for _, name, status in found[:NAMES_MAX])
     return replace(message, attention=lines, attention_count=len(found))
+
+
+def _line(name: str, status: JobStatus, time: Callable[[int], str]) -> str:
+    with Contained(name):
+        return f"{name}: {status.reason(time)}"
+    return f"{name}: {status.status}"

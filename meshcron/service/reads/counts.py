@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from meshcron.containment import Contained
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
 from meshcron.domain.results import FAILURES
@@ -87,7 +88,10 @@ class Counting:
         if status not in FAILURES:
             return str(status)
         if uid not in self._resolved_us:
-            attrs = self._service.catalog.named(self._service.job_name(uid))
-            may_have = attrs and not self._last_runs.failing_machines(attrs)
-            self._resolved_us[uid] = self._last_runs.resolved_us(attrs) if attrs and may_have else 0
+            self._resolved_us[uid] = 0
+            name = self._service.job_name(uid)
+            attrs = self._service.catalog.named(name)
+            with Contained(name):
+                if attrs and not self._last_runs.failing_machines(attrs):
+                    self._resolved_us[uid] = self._last_runs.resolved_us(attrs)
         return "resolved" if self._resolved_us[uid] > finished_us > 0 else "failed"

@@ -10,6 +10,7 @@ from typing import Any
 
 import ujson
 
+from meshcron.containment import Contained
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
@@ -106,6 +107,37 @@ def job(
     shown.update(state)
     if standalone_state is not None:
         shown["standalone_state"] = standalone_state
+    return shown
+
+
+def job_with_error(view: JobView, status: JobStatus | None) -> JobJson:
+    """A job for which `job` or one of its arguments has failed. It has only stored values, and no `next` time."""
+    state: JobStateJson = {
+        "success_count": view.success_count,
+        "error_count": view.error_count,
+        "last_success": instant_text(view.last_success_wall_us),
+        "last_error": instant_text(view.last_error_wall_us),
+        "status": view.last_status,
+        "skip_reason": "",
+        "wait_reason": "",
+        "waits_for": (),
+        "last_run": {"status": view.last_status, "agents": (), "others": 0},
+        "next": NEVER,
+        "dependent_jobs": view.dependents,
+    }
+    if status:
+        state["health"] = health(status)
+    with Contained(view.job.name):
+        return {**definition(view.job), **state}
+    return {**_showable_fields(view.job), **state}
+
+
+def _showable_fields(job: Job) -> JsonObject:
+    """The definition of a job, with the default in place of each value that cannot be converted."""
+    shown = _default_definition() | {"id": job.name}
+    for (key, write), value in zip(_ROWS, _stored_values(job), strict=True):
+        with Contained(job.name):
+            shown[key] = write(value) if write else value
     return shown
 
 

@@ -208,15 +208,18 @@ class JobForm(Page):
         `crontab_days` is stored only if it changes the schedule. Otherwise its input is true, so that a schedule that
         the user enters works as in cron.
         """
-        follows_cron = job.crontab_days or not self._as_stored(replace(job, crontab_days=True)).crontab_days
+        as_in_cron = replace(job, crontab_days=True, timezone="")  # this agent may lack the zone
+        follows_cron = job.crontab_days or not self._as_stored(as_in_cron).crontab_days
         return form_values(job) | {"crontab_days": TRUE if follows_cron else FALSE}
 
     def _as_stored(self, job: Job) -> Job:
         """Clears `crontab_days` if it has no effect, which includes a missing or invalid schedule."""
-        with suppress(InvalidRequest):
-            if job.schedule:
-                return as_stored(job, self.context.service)
-        return replace(job, crontab_days=False)
+        with self.contained(job.name):
+            with suppress(InvalidRequest):
+                if job.schedule:
+                    return as_stored(job, self.context.service)
+            return replace(job, crontab_days=False)
+        return job
 
     def _draft(self, stored: Stored) -> Draft:
         """The form with its initial values."""
@@ -292,10 +295,21 @@ class JobForm(Page):
     def _show(
         self, draft: Draft, errors: Mapping[str, object] = NO_ERRORS, notice: str = "", *, proposes_zone: bool = False
     ) -> None:
+        """If the preview fails, the form is shown without it: the user needs the form to repair the job."""
         errors = dict(errors)
         draft, job = self._synced(draft, errors)
+        with self.contained(job.name):
+            preview = self._preview(draft.texts, job, errors)
+            self._render(draft, preview, errors, notice, proposes_zone=proposes_zone)
+            return
+        cause = self.job_errors[job.name]
+        errors.setdefault("schedule", f"The preview cannot be shown because of an internal error: {cause}")
+        self._render(draft, Preview(None, self.times(), "", [], 0), errors, notice, proposes_zone=proposes_zone)
+
+    def _render(
+        self, draft: Draft, preview: Preview, errors: dict[str, object], notice: str, *, proposes_zone: bool
+    ) -> None:
         texts, name = draft.texts, self.path_args[0] if self.path_args else ""
-        preview = self._preview(texts, job, errors)
         for hidden, visible in ({ON: WHERE} | dict.fromkeys(YAML_ONLY, "yaml")).items():
             if hidden in errors:
                 errors.setdefault(visible, errors.pop(hidden))

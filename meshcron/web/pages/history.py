@@ -11,6 +11,7 @@ from typing import ClassVar
 
 from msgspec import Struct
 
+from meshcron.containment import Contained
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import FAILURES, warning_words
@@ -87,11 +88,15 @@ class Listed(Struct):
 class RunSearch:
     """Finds the runs that pass a filter, newest first."""
 
-    def __init__(self, service: Service, job_cache: JobCache, selected: Filter, now_us: int) -> None:
+    def __init__(
+        self, service: Service, job_cache: JobCache, selected: Filter, now_us: int, errors: dict[str, str]
+    ) -> None:
+        """A run that cannot be described is left out, and `errors` gets the cause."""
         self._service = service
         self._job_cache = job_cache
         self._filter = selected
         self._now_us = now_us
+        self._errors = errors
 
     async def page(self, rows: int, before_us: int = 0, skip: int = 0) -> Listed:
         """Scans the history until the page is full. `before_us` and `skip` come from the previous page."""
@@ -110,12 +115,13 @@ class RunSearch:
             if not self._filter.with_routine and self._is_routine(name, group):
                 listed.hidden += 1
                 continue
-            is_partial = bool(results - {"skipped"})
-            whole = self._job_cache.whole_run(group, self._filter.machine) if is_partial else group
-            run = self._job_cache.resolved(run_of(whole, self._now_us), name)
-            text = f"{name} {run.decisive_part.last_line} {warning_words(run.warning_code)}"
-            if (not results or run.status in results) and words in text.casefold():
-                listed.runs.append((name, run))
+            with Contained(name, self._errors):
+                is_partial = bool(results - {"skipped"})
+                whole = self._job_cache.whole_run(group, self._filter.machine) if is_partial else group
+                run = self._job_cache.resolved(run_of(whole, self._now_us), name)
+                text = f"{name} {run.decisive_part.last_line} {warning_words(run.warning_code)}"
+                if (not results or run.status in results) and words in text.casefold():
+                    listed.runs.append((name, run))
         listed.last_us = 0
         return listed
 
@@ -149,7 +155,10 @@ class RunSearch:
         """Whether this is a successful run of a job that runs every few minutes."""
         attributes = self._service.catalog.named(name)
         succeeded = all(one.status is Status.SUCCESS for one in run)
-        return succeeded and attributes is not None and self._job_cache.is_frequent(attributes.job)
+        if succeeded and attributes is not None:
+            with Contained(name, self._errors):
+                return self._job_cache.is_frequent(attributes.job)
+        return False
 
 
 class HistoryPage(Page):
@@ -177,7 +186,7 @@ class HistoryPage(Page):
             until_us=max(0, ((at + 1) * HALF_HOUR_US if at else end_us) - 1),
             with_routine=bool(texts["job"] or texts["q"] or texts["all"] or status or at),
         )
-        search = RunSearch(service, self.job_cache, selected, times.now_us)
+        search = RunSearch(service, self.job_cache, selected, times.now_us, self.job_errors)
         asked = {**texts, "status": status, "at": at}
         half_hour = f"{times.stamp(selected.since_us)}–{times.clock(selected.until_us + 1)}" if at else ""  # noqa: RUF001
         self.show_page(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from meshcron.containment import Contained
 from meshcron.domain.acknowledgment import mark_of
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import notified_receivers
@@ -17,6 +18,7 @@ from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
 from meshcron.service.health.holds import awaited_machines
+from meshcron.service.health.status import Statuses
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.reads.chains import chain_of
 from meshcron.service.reads.day import last_end_us
@@ -47,13 +49,20 @@ class JobPage(Page):
     HERE = "Jobs"
 
     async def get(self, name: str) -> None:
-        service, job_cache, times = self.context.service, self.job_cache, self.times()
+        """Shows the job. If that fails, the page still has the cause and the buttons that repair the job."""
         advice = await saved_advice.shown(self, name)
-        attributes = self._attributes(name)
+        attributes, statuses = self._attributes(name), self.job_cache.statuses(self.context.wall_clock_us())
+        with Contained(attributes.job.name, statuses.errors):
+            await self._show(attributes, statuses, advice)
+            return
+        self.show_page("job_with_error.html", attributes.job.name, job=attributes.job, status=statuses.of(attributes))
+
+    async def _show(self, attributes: JobAttributes, statuses: Statuses, advice: list[tuple[str, str, str]]) -> None:
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
         unbroken = [run for run in runs if not (run.is_isolated or run.until_us or run.is_backfill)]
-        paused, usual, status = of_job(job), usual_us(runs), job_cache.statuses(times.now_us).of(attributes)
+        paused, usual, status = of_job(job), usual_us(runs), statuses.compute(attributes)
         problems = await problems_of(service, attributes, status, times.now_us)
         failed = problems.failure and problems.failure.run
         self.show_page(

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from msgspec import Struct
 
+from meshcron.containment import Contained
 from meshcron.domain.model import Job, without_counts
 from meshcron.errors import Conflict, MeshcronError
 from meshcron.pacing import paced
@@ -17,7 +18,7 @@ from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import run_job
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.groups import FailedJob, groups_of
-from meshcron.service.health.status import JobStatus
+from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.job_cache import JOBS_MAX
 from meshcron.service.job_metadata import source_of
 from meshcron.service.reads.day import last_end_us
@@ -99,11 +100,12 @@ class ListedJob(Struct, frozen=True, kw_only=True):
     status: JobStatus
     heading: str
     schedule: str
-    zone: str
-    bars: Markup
-    usual_us: int
-    last_us: int
-    next_us: int
+    zone: str = ""
+    bars: Markup = Markup()
+    usual_us: int = 0
+    last_us: int = 0
+    next_us: int = 0
+    next_run: Markup = Markup()
 
 
 class JobsPage(Page):
@@ -121,8 +123,8 @@ class JobsPage(Page):
 
         # The status filters show the counts of `matching`, so selecting Failed does not change the others' counts.
         matching, all_tags = await self._matching(jobs, asked["tag"], asked["q"])
-        statuses = await of_all(self.job_cache.statuses(now_us), matching)
-        filters = _status_filters(count_groups(statuses.values()), len(matching), asked["status"])
+        finder = self.job_cache.statuses(now_us)
+        statuses = await of_all(finder, matching)
         offline = self.context.service.offline()
         chosen = matching
         if asked["status"]:
@@ -142,9 +144,11 @@ class JobsPage(Page):
         chosen.sort(key=lambda listed: (not headings[listed.uid], headings[listed.uid]))
 
         rows = [
-            self._row(listed, statuses[listed.uid], headings[listed.uid], offline, now_us)
+            self._row(listed, statuses[listed.uid], headings[listed.uid], offline, finder)
             async for listed in paced(chosen[begin : begin + PAGE_JOBS])
         ]
+        statuses |= {listed.uid: finder.of(listed) for listed in chosen if listed.job.name in finder.errors}
+        filters = _status_filters(count_groups(statuses.values()), len(matching), asked["status"])
         names = {row.job.name for row in rows}
         self.show_page(
             "jobs.html",
@@ -237,7 +241,10 @@ class JobsPage(Page):
         """`in_words`: also search the schedule in words, which is slow."""
         if not search:
             return True
-        words = self._schedule(job)[0] if in_words else ""
+        words = ""
+        if in_words:
+            with Contained(job.name):
+                words = self._schedule(job)[0]
         texts = (*job.searched, job.action, job.schedule, job.owner, where.wanted(job), words)
         found = " ".join(texts).casefold()
         return all(word in found for word in search.casefold().split())
@@ -256,28 +263,41 @@ class JobsPage(Page):
             "next": lambda one: self._next_us(one, now_us) if len(jobs) <= JOBS_MAX else one.next_wall_us,
         }
         key = keys[sort.removeprefix("-")]
-        values = {one.uid: key(one) async for one in paced(jobs)}
+        values: dict[int, Any] = {}
+        async for listed in paced(jobs):
+            values[listed.uid] = None
+            with Contained(listed.job.name):
+                values[listed.uid] = key(listed)
         known = [one for one in jobs if values[one.uid]]
         known.sort(key=lambda one: values[one.uid], reverse=sort.startswith("-"))
         return known + [one for one in jobs if not values[one.uid]]
 
     def _row(
-        self, attributes: JobAttributes, status: JobStatus, heading: str, offline: Mapping[str, MemberView], now_us: int
+        self,
+        attributes: JobAttributes,
+        status: JobStatus,
+        heading: str,
+        offline: Mapping[str, MemberView],
+        finder: Statuses,
     ) -> ListedJob:
-        runs, (schedule, zone) = self._runs(attributes, now_us), self._schedule(attributes.job)
-        return ListedJob(
-            job=attributes.job,
-            status=status,
-            heading=heading,
-            schedule=schedule,
-            zone=zone,
-            bars=charts.bars(runs, now_us, offline),
-            usual_us=usual_us(runs),
-            last_us=next(
-                (run.finished_us for run in runs if run.started_us and run.finished_us), last_end_us(attributes)
-            ),
-            next_us=self._next_us(attributes, now_us),
-        )
+        job, times = attributes.job, self.times()
+        with Contained(job.name, finder.errors):
+            runs, (schedule, zone) = self._runs(attributes, times.now_us), self._schedule(job)
+            ends_us = (run.finished_us for run in runs if run.started_us and run.finished_us)
+            next_us = self._next_us(attributes, times.now_us)
+            return ListedJob(
+                job=job,
+                status=status,
+                heading=heading,
+                schedule=schedule,
+                zone=zone,
+                bars=charts.bars(runs, times.now_us, offline),
+                usual_us=usual_us(runs),
+                last_us=next(ends_us, last_end_us(attributes)),
+                next_us=next_us,
+                next_run=times.soon(next_us) if next_us else Markup(),
+            )
+        return ListedJob(job=job, status=finder.of(attributes), heading=heading, schedule=job.schedule)
 
     def _runs(self, attributes: JobAttributes, now_us: int) -> list[RunSummary]:
         """Without backfills. Empty if the job was deleted while the page yielded to the event loop."""

@@ -58,7 +58,7 @@ class MachinePage(Page):
             if not one.job.is_monitor and has_tags(without_counts(one.job.tags), member.tags, attributes)
         ]
         notes, statuses = MachineNotes(service), self.job_cache.statuses(now_us)
-        search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us)
+        search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us, self.job_errors)
         self.show_page(
             "machine.html",
             name,
@@ -135,12 +135,17 @@ class MachinePage(Page):
         self, attributes: JobAttributes, machine: str, statuses: Statuses, notes: MachineNotes, now_us: int
     ) -> MachineJob:
         job, job_cache = attributes.job, self.job_cache
-        filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us, "live": True}
-        newest = self.context.service.history(filters=filters, limit=1)
-        last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
-        note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
-        schedule = schedule_words(job_cache.ahead(job, 0).words, job)
-        return MachineJob(job, statuses.of(attributes), schedule, where.wanted(job), last, note)
+        with self.contained(job.name):
+            filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us, "live": True}
+            newest = self.context.service.history(filters=filters, limit=1)
+            last = (
+                job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
+            )
+            note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
+            schedule = schedule_words(job_cache.ahead(job, 0).words, job)
+            return MachineJob(job, statuses.compute(attributes), schedule, where.wanted(job), last, note)
+        statuses.errors |= self.job_errors
+        return MachineJob(job, statuses.of(attributes), job.schedule, where.wanted(job), None, None)
 
 
 def _tag_changes(typed: str) -> dict[str, str | None]:

@@ -118,11 +118,12 @@ class MachinesPage(Page):
             is_long, name = any(_is_long(one, now_us) for one in executions), service.job_name(executions[0].uid)
             if not is_long and all(one.status not in MARKED for one in executions):
                 continue
-            if any(one.id not in newest for one in executions) and self._is_retried(name):
-                executions = self.job_cache.whole_run(executions, machine)
-            run = run_of(executions, now_us)
-            if is_long or run.status in MARKED:
-                runs.append(self.job_cache.resolved(run, name))
+            with self.contained(name):
+                if any(one.id not in newest for one in executions) and self._is_retried(name):
+                    executions = self.job_cache.whole_run(executions, machine)
+                run = run_of(executions, now_us)
+                if is_long or run.status in MARKED:
+                    runs.append(self.job_cache.resolved(run, name))
         return runs
 
     def _is_retried(self, name: str) -> bool:

@@ -96,6 +96,7 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     state: str
     """The state of the cluster before this data was collected."""
     job_count: int
+    attention_count: int
     counts: Mapping[str, int]
     """The number of jobs that each filter of the Jobs page selects."""
     warnings: Mapping[str, int]
@@ -177,6 +178,11 @@ class OverviewPage(Page):
         self.go(links.HOME)
 
     async def _summary(self, asked: str, *, expanded: bool) -> JobsSummary:
+        """If a detail of a job fails, a second pass gives the job the resulting status in all parts of the page."""
+        summary = await self._collect(asked, expanded=expanded)
+        return await self._collect(asked, expanded=expanded) if self.job_errors else summary
+
+    async def _collect(self, asked: str, *, expanded: bool) -> JobsSummary:
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         offline = service.offline()
@@ -184,18 +190,24 @@ class OverviewPage(Page):
         running.sort(key=lambda one: (one.node_id not in offline, one.started_wall_us))
         shown = [self._running(one, one.node_id in offline, now_us) for one in running[:LISTED_MAX]]
         troubled = [attributes for attributes, _ in job_cache.needing_attention()]
-        by_uid = await of_all(job_cache.statuses(now_us), jobs)
+        statuses = job_cache.statuses(now_us)
+        statuses.errors |= self.job_errors
+        by_uid = await of_all(statuses, jobs)
+        if statuses.errors:
+            known = {attributes.uid for attributes in troubled}
+            troubled += [listed for listed in jobs if listed.job.name in statuses.errors and listed.uid not in known]
         groups = (await job_cache.groups.of((one, by_uid[one.uid]) for one in troubled))[:FAILING_MAX]
         attention = await self._attention(troubled, groups, by_uid, now_us)
         urgent = urgent_jobs(jobs, by_uid)
         warned = [one for one in urgent if by_uid[one.uid].is_warning]
         blocked = await self._blocked(warned, by_uid, now_us)
-        upcoming, hides_frequent = await _upcoming(job_cache, now_us)
+        upcoming, hides_frequent = await _upcoming(job_cache, now_us, self.job_errors)
         recovered = await self._recovered(by_uid, now_us)
-        timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service, offline))
+        timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service, offline), self.job_errors)
         return JobsSummary(
             state=state,
             job_count=len(jobs),
+            attention_count=len(troubled),
             counts=count_groups(by_uid.values()),
             warnings=Counter(by_uid[one.uid].status for one in warned),
             groups=groups,
@@ -222,7 +234,10 @@ class OverviewPage(Page):
             status = statuses[one.uid]
             room = FAILING_MAX - len(groups) if status.status == "failed" else FAILING_MAX
             if status.needs_attention and len(some := found.setdefault(status.status, [])) < room:
-                some.append(await problems_of(self.context.service, one, status, now_us))
+                problems = Problems(one, status, None, None)
+                with self.contained(one.job.name):
+                    problems = await problems_of(self.context.service, one, status, now_us)
+                some.append(problems)
         return found
 
     async def _blocked(
@@ -233,7 +248,8 @@ class OverviewPage(Page):
             for one in chunk:
                 status = statuses[one.uid]
                 if not status.needs_attention and len(some := found.setdefault(status.status, [])) < LISTED_MAX:
-                    some.append(Blocked(one.job, status, self._wait_reason(one, now_us)))
+                    with self.contained(one.job.name):
+                        some.append(Blocked(one.job, status, self._wait_reason(one, now_us)))
         return found
 
     def _wait_reason(self, attributes: JobAttributes, now_us: int) -> str:
@@ -247,7 +263,10 @@ class OverviewPage(Page):
     def _running(self, one: Execution, is_offline: bool, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
         attributes = self.context.service.catalog.named(name)
-        usual = usual_us(self.job_cache.runs(attributes, now_us)) if attributes else 0
+        usual = 0
+        if attributes:
+            with self.contained(name):
+                usual = usual_us(self.job_cache.runs(attributes, now_us))
         return Running(name, one, usual, is_offline)
 
     async def _recovered(self, statuses: Mapping[int, JobStatus], now_us: int) -> set[str]:
@@ -260,14 +279,15 @@ class OverviewPage(Page):
                 if not found or not found.error_count or found.job.name in names or one.is_backfill:
                     continue
                 current = statuses.get(found.uid)
-                if (
-                    current
-                    and current.result == "success"
-                    and found.last_success_wall_us > one.scheduled_wall_us  # `overdue_after` may only tolerate it
-                    and not (current.problems or current.overdue_wall_us)
-                    and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
-                ):
-                    names.add(found.job.name)
+                with self.contained(found.job.name):
+                    if (
+                        current
+                        and current.result == "success"
+                        and found.last_success_wall_us > one.scheduled_wall_us  # `overdue_after` may only tolerate it
+                        and not (current.problems or current.overdue_wall_us or current.error)
+                        and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
+                    ):
+                        names.add(found.job.name)
         return names
 
 
@@ -280,12 +300,17 @@ class UpcomingPage(Page):
     async def get(self) -> None:
         """Lists each job once, so that one that runs every second does not hide the others."""
         service, job_cache, now_us = self.context.service, self.job_cache, self.context.wall_clock_us()
-        ticks = await next_ticks(job_cache, now_us, now_us + DAY_US, UPCOMING_MAX + 1, same_job_max=1)
+        ticks = await next_ticks(
+            job_cache, now_us, now_us + DAY_US, UPCOMING_MAX + 1, same_job_max=1, errors=self.job_errors
+        )
         rows = []
         async for tick in paced(ticks[:UPCOMING_MAX]):
             if view := service.catalog.job_view(tick.name):  # it may have been deleted meanwhile
-                schedule = schedule_words(job_cache.ahead(view.job, 0).words, view.job)
-                rows.append(Due(tick.at_us, view.job, schedule, self._followers(view)))
+                row = Due(tick.at_us, view.job, view.job.schedule, ())
+                with self.contained(tick.name):
+                    schedule = schedule_words(job_cache.ahead(view.job, 0).words, view.job)
+                    row = Due(tick.at_us, view.job, schedule, self._followers(view))
+                rows.append(row)
         self.show_page(
             "upcoming.html",
             "Upcoming",
@@ -299,7 +324,7 @@ class UpcomingPage(Page):
         return [one.job.name for one in islice(descendants(self.context.service, view, "any"), FOLLOWERS_MAX)]
 
 
-async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
+async def _upcoming(job_cache: JobCache, now_us: int, errors: dict[str, str]) -> tuple[list[Tick], bool]:
     """The next run of the jobs that are due first, except those that run every few minutes, and whether any do."""
     frequent = set[str]()
 
@@ -308,5 +333,7 @@ async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]
             frequent.add(job.name)
         return job.name not in frequent
 
-    found = await next_ticks(job_cache, now_us, now_us + DAY_US, LISTED_MAX, same_job_max=1, wanted=is_rare)
+    found = await next_ticks(
+        job_cache, now_us, now_us + DAY_US, LISTED_MAX, same_job_max=1, wanted=is_rare, errors=errors
+    )
     return found, bool(frequent)

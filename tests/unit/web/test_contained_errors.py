@@ -1,0 +1,244 @@
+"""An error in describing one job affects only its row, in the API and on the pages. The job can still be repaired."""
+
+from __future__ import annotations
+
+import http.client
+
+import pytest
+
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
+from tests.faults.injection import CAUSE, MARKED, MARKED_ZONE, failing
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import SECRETS
+from tests.unit.web.job_form import fields
+from tests.unit.web.reading import page, words
+
+pytestmark = pytest.mark.usefixtures("contained")
+
+SCHEDULE = "service/job_cache.py:JobCache._explained"
+RUNS = "service/job_cache.py:JobCache.runs"
+STATUS = "service/health/status.py:Statuses.compute"
+HOLDS = "service/health/holds.py:Holds.of"
+NEXT = "service/service.py:Service.coming"
+JSON = "service/schema/views.py:job"
+DEFINITION = "service/schema/views.py:definition"
+ADVICE = "service/advice/review.py:Review.of_write"
+
+NOT_SHOWN = f"cannot be shown because of an internal error: {CAUSE}"
+NOT_CHECKED = f"the job was not checked for likely mistakes because of an internal error: {CAUSE}"
+
+SHARED_PATHS = (
+    *("/v1/jobs", "/v1/jobs?recent=3", "/v1/jobs?short=true", "/v1/jobs?state=success", "/v1/jobs?_sort=status"),
+    *("/v1/day", "/v1/upcoming", "/v1/history", "/metrics"),
+    *(
+        "/ui",
+        "/ui/jobs",
+        "/ui/jobs?sort=duration",
+        "/ui/jobs?sort=schedule&q=true",
+        "/ui/upcoming",
+        "/ui/history?all=1",
+    ),
+    "/ui/machines/agent1",
+)
+"""Each of these shows the job `other`."""
+
+OTHER_PATHS = (
+    *("/v1/stats", "/v1/stats/health", "/v1/advice", "/ui/history", "/ui/machines"),
+    *(f"/v1/jobs/{MARKED}", f"/ui/jobs/{MARKED}", f"/ui/jobs/{MARKED}/edit"),
+)
+
+EXPECTED_TEXTS = {
+    "/ui": "1 cannot run 1 OK 2 of 2 machines online A job needs attention.",
+    "/ui/jobs": "Cannot run 1 Waiting 0 Running 0 OK 1",
+    f"/ui/jobs/{MARKED}": "cannot be shown Edit Disable Delete",
+}
+"""What these pages show if the marked job cannot be described."""
+
+
+@pytest.fixture(autouse=True)
+def uid(cluster):
+    """Two jobs have succeeded after a failure. Returns the uid of the marked one."""
+    for name, zone in ((MARKED, MARKED_ZONE), ("other", "")):
+        cluster.add_job(name, timezone=zone)
+        cluster.add_execution(name, Status.FAILED)
+        cluster.add_execution(name)
+    cluster.wall_us += HOUR_US // 6
+    return cluster.views[MARKED].uid
+
+
+@pytest.fixture
+def api(admin):
+    return Client(admin.port, SECRETS["admin"])
+
+
+def health(api, path="/v1/jobs"):
+    return {job["name"]: job["health"] for job in api("GET", path).json}
+
+
+@pytest.mark.expensive
+@pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.parametrize(
+    "function",
+    [
+        *(SCHEDULE, RUNS, STATUS, NEXT, JSON),
+        "service/job_cache.py:JobCache._may_have_problem",
+        "service/last_run.py:LastRuns.failing_machines",
+        "service/service.py:Service.job_status",
+    ],
+)
+def test_every_list_and_page_loads(api, cluster, uid, function, has_failed):
+    if has_failed:
+        cluster.add_execution(MARKED, Status.FAILED, exit_code=1)
+    with failing(function, uid) as hits:
+        responses = {path: api("GET", path) for path in (*SHARED_PATHS, *OTHER_PATHS)}
+    assert hits
+    assert [path for path, response in responses.items() if response.status != 200] == []
+    assert [path for path in SHARED_PATHS if b"other" not in responses[path].body] == []
+
+
+@pytest.mark.parametrize("function", [STATUS, NEXT, JSON, DEFINITION])
+def test_a_listed_job_needs_attention_until_the_error_ends(api, uid, function):
+    with failing(function, uid):
+        marked, other = api("GET", "/v1/jobs").json
+        assert api("GET", f"/v1/jobs/{MARKED}").json == marked
+    shown = marked["health"]
+    assert (shown["status"], shown["needs_attention"], shown["reason"]) == ("unrunnable", True, f"The job {NOT_SHOWN}.")
+    repaired, unchanged = api("GET", "/v1/jobs").json
+    assert (repaired["health"]["status"], unchanged) == ("ok", other)
+    assert marked.keys() == repaired.keys()
+    assert {key for key in marked if marked[key] != repaired[key]} <= {"health", "next", "last_run", "executor_config"}
+
+
+def test_a_list_with_recent_runs_keeps_its_keys(api, uid):
+    with failing(RUNS, uid):
+        marked, other = api("GET", "/v1/jobs?recent=3").json
+    assert (marked["words"], marked["recent"], marked["health"]["status"]) == ("@daily", [], "unrunnable")
+    assert (marked.keys(), len(other["recent"])) == (other.keys(), 2)
+
+
+@pytest.mark.parametrize("function", [HOLDS, NEXT])
+def test_a_failure_of_the_job_stays_visible(api, cluster, uid, function):
+    cluster.add_execution(MARKED, Status.FAILED, exit_code=1)
+    reason = health(api)[MARKED]["reason"]
+    with failing(function, uid):
+        shown, metrics = health(api)[MARKED], api("GET", "/metrics").body.decode()
+    assert (shown["status"], shown["reason"]) == ("failed", f"{reason} Its details {NOT_SHOWN}.")
+    assert f'meshcron_job_failed{{job_name="{MARKED}"}} 1\n' in metrics
+
+
+def test_the_metrics_and_the_day_show_the_error(api, uid):
+    with failing(STATUS, uid):
+        metrics = api("GET", "/metrics").body.decode()
+    assert f'meshcron_job_status{{job_name="{MARKED}",status="unrunnable",needs_attention="true"}} 1\n' in metrics
+    with failing(RUNS, uid):
+        assert {"job": MARKED, "marks": [], "next": [], "error": CAUSE} in api("GET", "/v1/day").json
+
+
+def test_an_execution_keeps_its_row(api, cluster, monkeypatch):
+    def as_of_us(env):
+        if env:
+            raise RuntimeError("injected")
+
+    monkeypatch.setattr("meshcron.service.schema.execution_json.as_of_us", as_of_us)
+    run_id = cluster.add_execution(MARKED, Status.KILLED, env={"A": "b"}).run_id
+    newest, *others = api("GET", "/v1/history").json
+    assert (newest["run_id"], newest["status"], newest["reason"]) == (run_id, "killed", f"its details {NOT_SHOWN}")
+    assert len(others) == 4
+
+
+@pytest.mark.parametrize("function", [SCHEDULE, RUNS, STATUS])
+@pytest.mark.parametrize("path", EXPECTED_TEXTS)
+def test_a_page_names_the_cause_until_the_error_ends(admin, uid, function, path):
+    with failing(function, uid):
+        shown = words(page(admin, path))
+    assert CAUSE in shown
+    assert EXPECTED_TEXTS[path] in shown
+    assert CAUSE not in page(admin, path)
+
+
+@pytest.mark.parametrize("path", ["/ui/history", "/ui/upcoming", "/ui/machines/agent1"])
+def test_a_page_without_statuses_names_the_job_and_the_cause(admin, uid, path):
+    with failing(SCHEDULE, uid):
+        assert f"Some details of {MARKED} {NOT_SHOWN}." in words(page(admin, path))
+
+
+def test_the_form_repairs_a_job_whose_zone_raises(admin, cluster, monkeypatch):
+    explain = type(cluster).explain
+
+    def explain_unless_marked(self, schedule, timezone, *args, **options):
+        if timezone == MARKED_ZONE:
+            raise RuntimeError("injected")
+        return explain(self, schedule, timezone, *args, **options)
+
+    monkeypatch.setattr(type(cluster), "explain", explain_unless_marked)
+    assert f'href="/ui/jobs/{MARKED}/edit"' in page(admin, f"/ui/jobs/{MARKED}")
+    form = page(admin, f"/ui/jobs/{MARKED}/edit")
+    assert f"The preview {NOT_SHOWN}" in form
+    assert admin.post(f"/ui/jobs/{MARKED}/edit", **fields(form) | {"timezone": "UTC"}).status == 303
+    job = cluster.views[MARKED].job
+    assert (job.timezone, job.crontab_days) == ("UTC", False)
+    assert CAUSE not in page(admin, f"/ui/jobs/{MARKED}")
+
+
+def test_the_page_of_a_job_that_cannot_be_shown_deletes_it(admin, cluster, uid):
+    with failing(RUNS, uid):
+        assert admin.send(f"/ui/jobs/{MARKED}", do="ask-delete").status == 200
+        assert admin.send(f"/ui/jobs/{MARKED}", do="delete").status == 303
+    assert MARKED not in cluster.views
+
+
+@pytest.mark.parametrize("function", [ADVICE, "service/advice/timing.py:of_edit"])
+@pytest.mark.parametrize(("method", "path"), [("POST", ""), ("PUT", f"/{MARKED}"), ("PATCH", f"/{MARKED}")])
+def test_a_write_succeeds_with_a_warning_if_its_advice_fails(api, cluster, function, method, path):
+    job = {"name": MARKED, "schedule": "@hourly", "command": "true", "timezone": MARKED_ZONE}
+    with failing(function):
+        response = api(method, f"/v1/jobs{path}", job)
+    assert (response.status // 100, response.json["warnings"]) == (2, [NOT_CHECKED])
+    assert cluster.views[MARKED].job.schedule == "@hourly"
+
+
+@pytest.mark.parametrize(("method", "path"), [("POST", "/toggle"), ("POST", "/run"), ("DELETE", "")])
+def test_a_write_succeeds_if_its_response_cannot_be_described(api, uid, method, path):
+    with failing(JSON, uid):
+        response = api(method, f"/v1/jobs/{MARKED}{path}")
+    assert (response.status // 100, response.json["name"]) == (2, MARKED)
+
+
+def test_the_form_saves_with_a_warning_if_its_advice_fails(admin, cluster):
+    form = fields(page(admin, f"/ui/jobs/{MARKED}/edit"))
+    with failing(ADVICE):
+        response = admin.post(f"/ui/jobs/{MARKED}/edit", **form | {"timeout": "10m"})
+        assert NOT_CHECKED in page(admin, response.headers["Location"])
+    assert cluster.views[MARKED].job.timeout_us == HOUR_US // 6
+
+
+def test_apply_stores_all_jobs_if_the_advice_on_one_fails(api, cluster):
+    jobs = [{"name": name, "schedule": "@hourly", "command": "true"} for name in (MARKED, "other")]
+    with failing(ADVICE):
+        changes = api("POST", "/v1/apply", {"jobs": jobs}).json["changes"]
+    assert [change.get("warnings") for change in changes] == [[NOT_CHECKED], None]
+    assert {view.job.schedule for view in cluster.views.values()} == {"@hourly"}
+
+
+def test_the_advice_names_the_job_that_was_not_checked(api):
+    with failing("service/advice/review.py:Review.of_stored"):
+        assert [(row["job"], row["text"]) for row in api("GET", "/v1/advice").json] == [(MARKED, NOT_CHECKED)]
+
+
+@pytest.mark.parametrize("jobs_before", [0, 300])
+def test_an_export_fails_rather_than_omit_a_job(api, cluster, jobs_before):
+    """After many jobs, the response has already begun."""
+    for number in range(jobs_before):
+        cluster.add_job(f"job-{number}")
+    with failing(DEFINITION):
+        try:
+            assert api("GET", "/v1/export").status == 500
+        except http.client.IncompleteRead:
+            assert jobs_before
+
+
+def test_outside_an_agent_an_error_is_not_contained(api, uid, monkeypatch):
+    monkeypatch.setattr("meshcron.containment.is_enabled", False)
+    with failing(NEXT, uid):
+        assert api("GET", f"/v1/jobs/{MARKED}").status == 500
