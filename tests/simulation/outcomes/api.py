@@ -38,6 +38,8 @@ class SimulatedApi:
     With an `admin_token`, authentication is on, and `send` uses that token.
     """
 
+    more_routes = ()
+
     def __init__(self, world: Cluster, admin_token: str = "") -> None:
         self._world = world
         self._admin_token = admin_token
@@ -77,15 +79,26 @@ class SimulatedApi:
         service = Service(
             propose=self._propose,
             catalog=host.agent.state,
-            tables=_Tables(host),
+            tables=self._tables_of(host),
             cluster=standing(host),
             schedules=Schedules(host.agent, host.now),
             read_output=None,
             containers=None,
         )
         hosts, auth_on = allowed_hosts([HOST]), bool(self._admin_token)
-        settings = ApiSettings(agent=host.name, allowed_hosts=hosts, auth_on=auth_on, trust_lan=True)
-        return make_app(service, settings, wall_clock_us=lambda: host.now().wall_us, monotonic=self._loop.time)
+        settings = ApiSettings(
+            agent=host.name, allowed_hosts=hosts, auth_on=auth_on, trust_lan=True, secrets_key=b"k" * 32
+        )
+        return make_app(
+            service,
+            settings,
+            wall_clock_us=lambda: host.now().wall_us,
+            monotonic=self._loop.time,
+            more_routes=self.more_routes,
+        )
+
+    def _tables_of(self, host: Host):
+        return _Tables(host)
 
     async def _propose(self, command, key):
         call = self._world.ask(command, key=key)
