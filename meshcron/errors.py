@@ -234,12 +234,14 @@ def error_words(error: BaseException) -> str:
 
     The message of one of meshcron's own errors needs no class name.
     """
-    message = " ".join(str(error).split())
+    message, name = " ".join(str(error).split()), type(error).__name__
+    if name.islower():  # `struct.error` and `re.error` say nothing without their module
+        name = f"{type(error).__module__}.{name}"
     if not message:
-        line = type(error).__name__
+        line = name
     elif isinstance(error, MeshcronError):
         line = message
     else:
-        line = f"{type(error).__name__}: {message}"
+        line = f"{name}: {message}"
     line = line.encode("utf-8", "backslashreplace").decode()  # a lone surrogate could not be stored or sent
     return line if len(line) <= ERROR_CHARS_MAX else f"{line[: ERROR_CHARS_MAX - 3]}..."

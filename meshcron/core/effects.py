@@ -167,6 +167,13 @@ class Alarm(Struct, frozen=True):
     text: str
 
 
+class ContainedError(Struct, frozen=True):
+    """Log an exception that has suspended a job, with its traceback."""
+
+    job_name: str
+    error: Exception
+
+
 class SendMagicPackets(Struct, frozen=True):
     """Broadcast Wake-on-LAN packets on the networks that this machine shares with the one in the request."""
 
@@ -338,6 +345,7 @@ Effect = (
     | ListContainers
     | RunWhenIdle
     | Alarm
+    | ContainedError
     | LogLine
     | LogExecution
     | Halt

@@ -8,6 +8,7 @@ from meshcron.core.ledger_traits import TRAITS, Traits
 from meshcron.core.timing import LAN, Timing
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import LedgerKind, Token
+from meshcron.domain.suspensions import Suspect
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 
@@ -63,6 +64,10 @@ class Settings(Struct, frozen=True, kw_only=True):
     ping_page: str = ""
     """The URL of this agent's listener for pings, in the same form."""
     protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA
+    contains_errors: bool = False
+    """Whether an exception in the leader's decisions about a job suspends only that job. If not, it is raised."""
+    suspects: tuple[Suspect, ...] = ()
+    """The jobs that have crashed this agent twice with the same error."""
 
     @property
     def traits(self) -> Traits:

@@ -13,6 +13,7 @@ from meshcron.core.effects import (
     Alarm,
     CancelProcess,
     Connect,
+    ContainedError,
     Deliver,
     Effect,
     EtcdRequest,
@@ -53,6 +54,7 @@ Immediate = (
     | SignalProcess
     | AdoptProcess
     | Alarm
+    | ContainedError
     | LogLine
     | LogExecution
     | Halt

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
+from meshcron import containment
 from meshcron.config import Config
 from meshcron.core.agent import Agent
 from meshcron.core.events import Event
@@ -45,6 +47,7 @@ from meshcron.store.database import DATABASE
 from meshcron.store.errors import describe_error
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
+from meshcron.version import version
 
 if TYPE_CHECKING:
     from meshcron.runtime.etcd.performer import Performer
@@ -116,6 +119,7 @@ def build(context: Context, loaded: Loaded) -> Parts:
         on_start_over=context.shutdown.start_over,
         etcd=etcd,
     )
+    driver.on_suspect = partial(context.crashes.record_suspect, version=version())
     return Parts(
         endpoint=endpoint,
         processes=processes,
@@ -191,7 +195,7 @@ def _cleanup(context: Context, agent: Agent, processes: Processes) -> Cleanup:
 def _settings(context: Context, loaded: Loaded, local: Token, wall_us: int, endpoint: Endpoint) -> Settings:
     identity = context.store.identity
     fresh = "cluster" not in loaded.meta
-    return wiring.core_settings(
+    settings = wiring.core_settings(
         context.config,
         identity,
         incarnation=context.store.start,
@@ -204,3 +208,5 @@ def _settings(context: Context, loaded: Loaded, local: Token, wall_us: int, endp
         endpoint=endpoint,
         made_key=context.keys.is_new,
     )
+    suspects = context.crashes.repeated_suspects(settings.version)
+    return replace(settings, contains_errors=containment.is_enabled, suspects=suspects)

@@ -36,6 +36,10 @@ OVERDUE = "overdue"
 """The `status` of the `missed` notice about an overdue job. Its `reason` says what is in the way, if that is known.
 If that is a run, `started_wall_us` is its scheduled time. Since protocol 6."""
 
+SUSPENDED = "suspended"
+"""The `status` of the `missed` notice about a job that an internal error keeps from running. Its `reason` is a clause
+with the machine and the error. Since protocol 12."""
+
 NAMES_MAX = 20
 """The maximum number of jobs, and of machines, listed in a notification about a machine."""
 

@@ -65,6 +65,7 @@ OVERLAP_WAITING = "overlap: one run waits already"
 MISSED = "missed: nobody could run it in time"
 DELAYED_BY_PAST = f"{MISSED}; a run for a past time has delayed the job"
 ONLY_RUN_SKIPPED = f"{MISSED}; its only run was skipped"
+WAS_SUSPENDED = f"{MISSED}; the job was suspended after an error"
 """These begin with MISSED, so that older agents also take them for a problem."""
 
 NO_FREE_SLOT = "late: no free slot in time"
@@ -142,6 +143,7 @@ _PREFIXES = {
     "no agent matches its tags": Reason.NO_MATCHING_AGENT,
     DELAYED_BY_PAST: Reason.LEFT_UNDONE,
     ONLY_RUN_SKIPPED: Reason.LEFT_UNDONE,
+    WAS_SUSPENDED: Reason.LEFT_UNDONE,
     MISSED: Reason.MISSED,
     "missed": Reason.MISSED_SUPERSEDED,
     "recovered": Reason.CLUSTER_RECOVERED,

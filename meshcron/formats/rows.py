@@ -51,6 +51,9 @@ LOCK = "lock "
 HEALTH = "health "
 """The key prefix of the `meta` rows that hold a job's health records. The job's uid and a node id follow."""
 
+SUSPENSION = "suspension "
+"""The key prefix of the `meta` row that holds the suspension of a job. The job's uid follows."""
+
 
 class JobRow(Struct, frozen=True, array_like=True):
     """A job's definition at one revision, as JSON. `hidden` marks a deleted job that still has unfinished

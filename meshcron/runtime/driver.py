@@ -5,7 +5,8 @@ timer. Database writes are numbered and go to the writer thread. An effect with 
 durable.
 
 A bug, such as a failed assertion in the core, stops the agent, because memory and disk may be inconsistent by then. The
-next start continues from the disk, as after a crash.
+next start continues from the disk, as after a crash. Only the leader's decisions about one job are exempt
+(core/leader/CONTAINMENT.md).
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import Protocol
 
 import structlog
 
+from meshcron.containment import INTERNAL_ERROR, contain
 from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
@@ -41,9 +43,11 @@ from meshcron.domain.model import Instant, Launch, Status
 from meshcron.domain.notices import Message as Notification
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.domain.standalone import PauseLocally
+from meshcron.domain.suspensions import Suspect
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.formats.rows import Row
+from meshcron.runtime.crash_causes import explain_crash
 
 ENDING = "this agent is shutting down; try another one"
 
@@ -196,6 +200,8 @@ class Driver:
         """Performs ListContainers. It must be set before the event loop continues after `start`."""
         self.on_idle: Callable[[], None] = lambda: None
         """Starts the `when_idle` command, and returns at once."""
+        self.on_suspect: Callable[[Suspect], None] = lambda _: None
+        """Records the job on which the agent is about to stop."""
         self.index_on_disk = agent.state.applied[0]
         """The index of the last log entry whose effects are visible to readers of the database."""
         self._held: deque[Effect] = deque()
@@ -381,10 +387,12 @@ class Driver:
 
     def _fail(self, error: Exception) -> None:
         """Log an internal error and stop the agent. Nothing more is handled, written or sent."""
-        what = f"{type(error).__name__}: {' '.join(str(error).split())}"
-        log.error("internal error in meshcron, please report it", exc_info=error)
+        log.error(INTERNAL_ERROR, exc_info=error)
         self.close()
-        self._on_halt(f"internal error: {what}; the agent exits, jobs keep running")
+        crash = explain_crash(error, self._agent)
+        if crash.suspect:
+            self.on_suspect(crash.suspect)
+        self._on_halt(crash.message)
 
     def _set_timer(self) -> None:
         self._setting = False
@@ -431,7 +439,7 @@ class Driver:
                 raise
             log.exception("a system call for a job process failed", effect=type(effect).__name__)
 
-    def _act(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one case per effect type
+    def _act(self, effect: Effect) -> None:  # noqa: C901, PLR0912, PLR0915 - one case per effect type
         match effect:
             case effects.Persist():
                 if effect.applied_index:
@@ -475,6 +483,8 @@ class Driver:
                 self.list_containers(effect.node_id)
             case effects.Alarm():
                 log.warning(effect.text, code=effect.code)
+            case effects.ContainedError():
+                _log_suspension(effect)
             case effects.LogLine():
                 (log.warning if effect.is_warning else log.info)(effect.text, machine=effect.machine)
             case effects.LogExecution():
@@ -512,6 +522,12 @@ class Driver:
         response = self._proposals.pop(effect.call_id, None)
         if response is not None and not response.done():
             response.set_result(effect.outcome)
+
+
+def _log_suspension(effect: effects.ContainedError) -> None:
+    """The traceback is logged only once, but each failed attempt gets a line."""
+    cause = contain(effect.error, effect.job_name)
+    log.warning("a job is suspended after an error", code="job_suspended", job=effect.job_name, error=cause)
 
 
 def _log_execution(ended: effects.LogExecution) -> None:

@@ -148,6 +148,8 @@ class JobCache:
 
     def _may_have_problem(self, attrs: JobAttributes) -> bool:
         health = self.service.catalog.health
+        if attrs.uid in health.suspensions:
+            return True
         if attrs.job.disabled:
             return False
         if not health.is_derived:

@@ -14,6 +14,7 @@ from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Select
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder, LocalJob
+from meshcron.domain.suspensions import Suspension
 from meshcron.formats.audit import Record
 from meshcron.formats.pending import Join, WaitingRun
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -91,6 +92,8 @@ class HealthSource(Protocol):
 
     @property
     def by_job(self) -> Mapping[int, Mapping[str, Health]]: ...
+    @property
+    def suspensions(self) -> Mapping[int, Suspension]: ...
     @property
     def is_derived(self) -> bool:
         """Whether the records are complete. They are not before protocol 6, and for a moment after the upgrade."""

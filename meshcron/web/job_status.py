@@ -126,7 +126,7 @@ def mark(status: JobStatus) -> Markup:
 
 def label(status: JobStatus) -> Markup:
     """The icon and the word of a status."""
-    if status.error and status.status == "unrunnable":  # the job may well run
+    if status.error and status.status == "unrunnable" and not status.suspension:  # the job may well run
         return states.status(status.status, word="cannot be shown")
     return states.status(state(status), resolved=not status.needs_attention, warning_code=warning_code(status))
 
@@ -139,7 +139,7 @@ def note(status: JobStatus, times: Times) -> str:
 
 def summary(status: JobStatus, times: Times) -> Markup:
     """A status in a few words: `OK nas is asleep`, `failed running again`, `waiting for nas`."""
-    if status.error:
+    if status.error and not status.suspension:
         return join(label(status), " ", tag("small", f"internal error: {status.error}"))
     detail = "no matching machine" if status.note == NO_MATCH else note(status, times)
     match status.status:

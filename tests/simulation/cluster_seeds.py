@@ -27,6 +27,7 @@ from tests.simulation.clock_rules import check_jobs_continue, follows_the_clocks
 from tests.simulation.cluster import Cluster, NetworkFaults, seeded_rng
 from tests.simulation.etcd_faults import EtcdFaults
 from tests.simulation.faults import JUMP_CHANCE, POLICIES, ROLES, Faults, some_jobs
+from tests.simulation.injected_errors import InjectedErrors, injected_errors
 from tests.simulation.invariants import check_all, is_rollout_stalled, waiting_for_failed_machines
 from tests.simulation.local_starts import is_reported
 from tests.simulation.log_checks import applied_on
@@ -129,6 +130,8 @@ LONG_TIMES_US = {
     "meshcron.core.leader.scheduling.overdue.HEARING_US": 30 * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.REMIND_US": 24 * 3600 * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.PAUSED_CHECK_US": 60 * SECOND_US,
+    "meshcron.core.leader.suspensions.RETRY_MIN_US": 60 * SECOND_US,
+    "meshcron.core.leader.suspensions.RETRY_MAX_US": 3600 * SECOND_US,
     "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
     "meshcron.core.ledger.etcd.writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
@@ -306,13 +309,14 @@ def form(world: Cluster, *, voters: int, workers: int, spare: int = 0, sleep: in
     return sleepers
 
 
-def simulate_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
+def simulate_seed(seed: int, *, on_etcd: bool = False, errors: InjectedErrors | None = None) -> Cluster:
     """Form a cluster, inject faults, and run the quiet phase. The seed determines every random choice."""
     if is_long(seed):
         return _two_hours(seed, on_etcd=on_etcd)
     is_newest = has_jumps(seed) or has_standalone_jobs(seed) or has_sleepers(seed)
-    protocol = UNASKED if is_newest else seeded_rng(seed, "protocol").choice(PROTOCOLS)
+    protocol = UNASKED if is_newest or errors else seeded_rng(seed, "protocol").choice(PROTOCOLS)
     world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US), on_etcd=on_etcd, unasked=protocol)
+    world.contains_errors = errors is not None
     if uses_tcp(seed):
         world.use_tcp()
     rng = world.random
@@ -348,11 +352,17 @@ def simulate_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
         faults.add_standalone_jobs()
     if sleepers:
         faults.add_sleepers(sleepers)
+    if errors:
+        errors.add_job(world)
     world.crash_chance = crash_chance
     ends = world.now_us + TROUBLE_S * SECOND_US
     while world.now_us < ends:
         world.run_for(rng.random() * 2)
         faults.strike()
+        if errors:
+            errors.strike(world)
+    if errors:
+        errors.end()
     quiet(world, faults)
     return world
 
@@ -519,4 +529,14 @@ def run_and_check_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
         if not is_long(seed):
             patch.setattr("meshcron.core.leader.losses.SLEEP_MAX_US", seeded_rng(seed, "limit").choice(SLEEP_MAX_US))
         check(world := simulate_seed(seed, on_etcd=on_etcd))
+        return world
+
+
+def run_error_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
+    """Simulate and check a seed in which the leader's decisions about one job also raise errors."""
+    seed -= is_long(seed)  # a long seed has another course
+    with scaled(seed), injected_errors(seed) as errors:
+        world = simulate_seed(seed, on_etcd=on_etcd, errors=errors)
+        _wait(world, partial(errors.is_over, world), DRAINED_S, "47: a job stays suspended without an error")
+        check(world)
         return world

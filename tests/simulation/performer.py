@@ -80,6 +80,10 @@ class Performer:
                     f"5: equal rows are reported as different: {effect}"
                 )
                 world.alarms[effect.code] += 1
+            case effects.ContainedError():
+                if str(effect.error) != "injected":
+                    raise effect.error
+                world.happened["contained error"] += 1
             case effects.Deliver():
                 original = next((one for one in world.notified if one.id == effect.message.id), effect.message)
                 assert original == effect.message, "a message that is sent again says something else"

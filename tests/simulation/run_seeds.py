@@ -60,6 +60,8 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
             elif wanted.stories:
                 if report := stories.failure_of(seed, with_record=whole):
                     failed.append((seed, f"its shrunk story is\n{report}\n"))
+            elif wanted.errors:
+                events += cluster_seeds.run_error_seed(seed, on_etcd=on_etcd).events
             elif wanted.networks:
                 events += network_seeds.run_network_seed(seed, on_etcd=on_etcd).events
             elif wanted.rooms:
@@ -84,6 +86,7 @@ def main() -> int:
     parser.add_argument("--ledger", choices=("embedded", "etcd"), default="embedded")
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--alone", action="store_true")
+    kinds.add_argument("--errors", action="store_true")
     kinds.add_argument("--networks", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
     kinds.add_argument("--stories", action="store_true")
@@ -92,7 +95,8 @@ def main() -> int:
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    options = [f"--{kind}" for kind in ("alone", "networks", "rooms", "stories", "healing") if getattr(wanted, kind)]
+    kind_names = "alone", "errors", "networks", "rooms", "stories", "healing"
+    options = [f"--{kind}" for kind in kind_names if getattr(wanted, kind)]
     if on_etcd and (wanted.alone or wanted.stories):
         parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")
     if on_etcd and wanted.healing:

@@ -22,6 +22,7 @@ from tests.simulation.cluster_seeds import (
     is_long,
     repair,
     run_and_check_seed,
+    run_error_seed,
 )
 from tests.simulation.faults import Faults
 from tests.simulation.replay import replayed
@@ -138,3 +139,12 @@ def test_any_exception_in_a_seed_is_reported_with_the_replay_command() -> None:
     with pytest.raises(AssertionError) as failure, replayed(7, "scripts/seeds 1 7"):
         raise KeyError("no such member")
     assert str(failure.value) == "seed 7: KeyError: 'no such member'\nreplay: scripts/seeds 1 7"
+
+
+@pytest.mark.slow
+def test_cluster_invariants_hold_while_the_decisions_about_one_job_raise_errors() -> None:
+    contained = 0
+    for seed in (0, 2, 4):
+        with replayed(seed, f"scripts/seeds --errors 1 {seed}"):
+            contained += run_error_seed(seed).happened["contained error"]
+    assert contained

@@ -13,7 +13,18 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from meshcron.errors import NoEvents
-from meshcron.formats.rows import HEALTH, LOCK, Drop, DropHistory, ExecutionRow, JobRow, JobStateRow, MetaRow, Row
+from meshcron.formats.rows import (
+    HEALTH,
+    LOCK,
+    SUSPENSION,
+    Drop,
+    DropHistory,
+    ExecutionRow,
+    JobRow,
+    JobStateRow,
+    MetaRow,
+    Row,
+)
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.schema import views
 from meshcron.service.service import Service
@@ -111,6 +122,8 @@ class Changes:
                     self._note_job(row.uid)
                 case MetaRow("pause"):
                     self._note_all("job")
+                case MetaRow(key) | Drop("meta", (str(key),)) if key.startswith(SUSPENSION):
+                    self._note_job(int(key.removeprefix(SUSPENSION)))
                 case MetaRow(key) if key.startswith(HEALTH):
                     self._note_job(int(key.split()[1]))
                 case MetaRow(key):

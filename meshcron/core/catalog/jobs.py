@@ -41,7 +41,15 @@ class Jobs:
         """Create or replace a job. Raises DecideAgain or InvalidRequest, and then changes nothing."""
         old = self._state.named(entry.job.name)
         self._check_put(entry, old)
+        state = self._store(entry, old)
+        return JobResponse(
+            self._state.view(state),
+            created=old is None,
+            holds_from_wall_us=entry.next_wall_us,
+            open_executions=self._named_open(state) if state.job.disabled else (),
+        )
 
+    def _store(self, entry: entries.JobPut, old: JobState | None) -> JobState:
         self._context.use()
         if old and entry.job.disabled and not old.job.disabled:
             note_disabled_parent(self._context, old)  # this needs the next run of the old definition
@@ -51,12 +59,20 @@ class Jobs:
 
         self._follow_put(entry, old, state)
         self._context.applied.touched.add(state.uid)
-        return JobResponse(
-            self._state.view(state),
-            created=old is None,
-            holds_from_wall_us=entry.next_wall_us,
-            open_executions=self._named_open(state) if state.job.disabled else (),
+        return state
+
+    def disable(self, state: JobState) -> None:
+        """Disable a job without a request. Its schedule is not evaluated."""
+        disabling = entries.JobPut(
+            job=replace(state.job, disabled=True),
+            seen_revision=state.revision,
+            seen_cursor_wall_us=state.cursor_wall_us,
+            wall_us=self._context.now.wall_us,
+            cursor_wall_us=state.cursor_wall_us,
+            next_wall_us=0,
         )
+        self._context.applied.revised.setdefault(state.uid, state.revision)
+        self._store(disabling, state)
 
     def _check_put(self, entry: entries.JobPut, old: JobState | None) -> None:
         """Raise DecideAgain if the state changed after the proposal, or InvalidRequest if a resource is missing."""

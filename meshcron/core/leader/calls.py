@@ -42,6 +42,7 @@ class WriteRequests:
 
     def __init__(self, shared: Shared, proposals: Proposals, upgrades: Upgrades) -> None:
         self._name = shared.settings.name
+        self._contains_errors = shared.settings.contains_errors
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
@@ -80,16 +81,23 @@ class WriteRequests:
         if self.stepping or self._proposals.undecided_tick(call.command, turn.now) or self._may_repeat(call.command):
             self._defer(call, turn)
             return
-        if self._proposals.awaits_member(call.command):
-            self.hearing_until_boot_us = self.hearing_until_boot_us or call.asked_boot_us + HEARING_MAX_US
-            if turn.now.boot_us < self.hearing_until_boot_us:
-                self._again.append(call)
-                return
         try:
+            if self._proposals.awaits_member(call.command):
+                self.hearing_until_boot_us = self.hearing_until_boot_us or call.asked_boot_us + HEARING_MAX_US
+                if turn.now.boot_us < self.hearing_until_boot_us:
+                    self._again.append(call)
+                    return
             self._check_unchanged(call.command)
             wanted = self._proposals.entries_for(call.command, turn.now, call.call_id, once)
             if note := note_of(call.command, self._state, self._clock.wall_us(turn.now), self._name):
                 wanted[-1] = replace(wanted[-1], note=note)
+        except Exception as error:
+            # Nothing has changed yet, so even a bug fails only this request. The API logs its traceback.
+            if not (isinstance(error, MeshcronError) or self._contains_errors):
+                raise
+            turn.after_writes(Respond(call.call_id, error))
+            return
+        try:
             index = self._ledger.propose_all(self._upgrades.prepare(wanted, turn.now), turn)
         except MeshcronError as refused:
             turn.after_writes(Respond(call.call_id, refused))

@@ -15,6 +15,7 @@ from meshcron.core.effects import ListContainers, Respond
 from meshcron.core.leader.calls import WriteRequest, WriteRequests
 from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.dispatch import Dispatch
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.losses import Losses
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
@@ -35,6 +36,7 @@ from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.sleep_watch import SleepWatch
 from meshcron.core.leader.standalone.exchange import Exchange
 from meshcron.core.leader.standalone.watch import StandaloneWatch
+from meshcron.core.leader.suspensions import Suspensions
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.leader.wake.idle import IdleWatch
 from meshcron.core.leader.wake.waker import Waker
@@ -66,7 +68,7 @@ meanwhile."""
 class LeaderTerm:
     """The state and components of this agent for one term as the leader."""
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: Shared) -> None:  # noqa: PLR0915 - one statement for each component
         self._settings = shared.settings
         self._state = shared.state
         self._clock = shared.clock
@@ -78,7 +80,10 @@ class LeaderTerm:
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._availability = availability = Availability(shared)
-        self._scheduler = Scheduler(shared.state, shared.clock, self._intents, availability, shared.settings.ahead_us)
+        self._guard = guard = JobGuard(shared.state, contains_errors=shared.settings.contains_errors)
+        self._scheduler = Scheduler(
+            shared.state, shared.clock, self._intents, availability, guard, shared.settings.ahead_us
+        )
         self._candidates: dict[int, tuple[Candidate, Candidate]] = {}
         """Each member that is not leaving, by number: with only its self-reported tags, and with the assigned ones."""
         self._reported: list[Candidate] = []
@@ -86,23 +91,31 @@ class LeaderTerm:
         self._member_tags = TagRecorder(shared.state, shared.ledger)
         self._reboots = Reboots(shared)
         hand_backs = HandBacks(shared.state, self._intents)
-        self._waker = Waker(shared, self._intents)
-        self._idle = IdleWatch(shared, self._intents, self._scheduler)
+        self._waker = Waker(shared, self._intents, guard)
+        self._idle = IdleWatch(shared, self._intents, self._scheduler, guard)
         self._losses = Losses(shared, availability)
         self._dispatch = Dispatch(shared, self._losses, self._start_of, hand_backs.is_movable, self._waker.woken)
         self._sleep_watch = SleepWatch(shared, availability)
         self.upgrades = Upgrades(shared)
         proposals = Proposals(
-            shared.state, shared.clock, self._scheduler, self._intents, self._waker, availability, self._unrecorded_tags
+            shared.state,
+            shared.clock,
+            self._scheduler,
+            self._intents,
+            self._waker,
+            availability,
+            guard,
+            self._unrecorded_tags,
         )
         self._calls = WriteRequests(shared, proposals, self.upgrades)
         self._pruning = Pruning(shared)
         self._notifier = Notifier(shared)
-        self._monitors = MonitorWatch(shared.state, shared.clock, self._intents.quiet)
+        self._monitors = MonitorWatch(shared.state, shared.clock, self._intents.quiet, guard)
         self.holders = Exchange(shared, self._start_of)
         self._standalone = shared.standalone
-        self._standalone_watch = StandaloneWatch(shared.state, shared.clock, self._scheduler.rules)
-        self._overdue = OverdueWatch(shared)
+        self._standalone_watch = StandaloneWatch(shared.state, shared.clock, self._scheduler.rules, guard)
+        self._overdue = OverdueWatch(shared, guard)
+        self._suspensions = Suspensions(shared, guard, self._scheduler, self._overdue)
         self._machine_watch = MachineWatch(shared)
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
@@ -112,6 +125,8 @@ class LeaderTerm:
         """The members that get the log besides the replicas, because they would make the best voters."""
         self.ready = False
         """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
+        self.disabling_index = 0
+        """The last entry that disables a job after crashes. Until it is applied, the leader must not touch that job."""
         self._led_boot_us = 0
         self._watched_boot_us = 0
         self._cold = False
@@ -140,6 +155,8 @@ class LeaderTerm:
         self._ledger.propose(entries.Noop(now_us, turn.now.wall_us, self._clock.offset_us), turn)
         if first:
             self._ledger.propose_all(first, turn)
+        if disabling := self._suspensions.disable_suspects(turn.now):
+            self.disabling_index = self._ledger.propose_all(disabling, turn)
 
     def begin(self, turn: Turn) -> None:
         """Start acting as the leader, once the term's first entry is applied."""
@@ -197,6 +214,7 @@ class LeaderTerm:
             self._watch_silent(checked_us, turn)
             self._pruning.watch(turn)
             self._notifier.watch(turn)
+            self._watch_suspensions(turn)
             self._watch_monitors(turn)
             if self._state.holders.by_job or self._standalone.digest:
                 self._watch_standalone(turn)
@@ -284,6 +302,11 @@ class LeaderTerm:
         """
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < checked_us
 
+    def _watch_suspensions(self, turn: Turn) -> None:
+        has_any = self._guard.faults or self._state.health.suspensions
+        if has_any and not self._cold and self._ledger.can_propose(turn.now.boot_us):
+            self._suspensions.watch(turn)
+
     def _watch_monitors(self, turn: Turn) -> None:
         if not self._cold and not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
             for entry in (*self._scheduler.resume_monitors(turn.now), *self._monitors.decide(turn.now)):
@@ -362,8 +385,12 @@ class LeaderTerm:
         self._calls.retry(turn)
         self._reports.flush(turn)
         self._notifier.decide(turn)
-        if not self._calls.stepping and not self._cold:
-            for uids, entry in self._scheduler.decide(turn.now):
+        may_schedule = not self._calls.stepping and not self._cold
+        proposals = self._scheduler.decide(turn.now) if may_schedule else []
+        if self._guard.new_errors:  # first, so that the runs that a suspension skips cause no alert of their own
+            self._suspensions.report_errors(turn)
+        if may_schedule:
+            for uids, entry in proposals:
                 self._propose(entry, turn, uids)
             for node_id in self._scheduler.waiting.containers.take_requests():
                 turn.at_once(ListContainers(node_id))
@@ -392,6 +419,7 @@ class LeaderTerm:
         self._idle.closed(applied.closed, turn.now)
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)
+        self._suspensions.on_entry_applied(entry, applied)
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
         self._scheduler.waiting.applied(entry, rows)
         self._intents.quiet.applied(entry, applied)

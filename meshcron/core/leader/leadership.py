@@ -170,7 +170,7 @@ class Leadership:
             return
         if self.term.ready:
             self.term.applied(committed, applied, rows, turn)
-        elif committed.index >= self._ledger.first_index and self._is_current():
+        elif committed.index >= max(self._ledger.first_index, self.term.disabling_index) and self._is_current():
             if self._settings.traits.leader_admits_itself:  # this agent may have just admitted itself
                 self.enter_cluster(turn)
             self.term.begin(turn)

@@ -15,12 +15,14 @@ from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import next_new_tick
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.open_times import check_not_open
 from meshcron.core.leader.placement.overlap import apply_policy, may_run, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
+from meshcron.core.leader.scheduling.repairs import settle_suspended
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
@@ -77,9 +79,11 @@ class Proposals:
         intents: IntentBuilder,
         waker: Waker,
         availability: Availability,
+        guard: JobGuard,
         unrecorded_tags: Callable[[], entries.MemberTags | None],
     ) -> None:
         self._availability = availability
+        self._guard = guard
         self._unrecorded_tags = unrecorded_tags
         self._state = state
         self._clock = clock
@@ -225,9 +229,11 @@ class Proposals:
             job = replace(job, crontab_days=False)  # so that only schedules that need it require a newer protocol
         if job.weeks > 1 or job.jitter:
             schedule = job_schedule(job, created_wall_us)
+        preceding: list[Entry] = []
+        if old and old.uid in self._guard.faults:
+            preceding, old = settle_suspended(self._state, self._scheduler.rules, old, wall_us)
         cursor_wall_us, next_wall_us = self._position(job, old, schedule, wall_us)
 
-        preceding: list[Entry] = []
         if job.standalone and (tags := self._unrecorded_tags()):  # its holders follow from the tags in the log
             preceding.append(tags)
         seen_cursor_wall_us = old.cursor_wall_us if old else 0
@@ -236,6 +242,10 @@ class Proposals:
             skip = self._scheduler.skip_paused(old, wall_us)
             preceding.append(skip)
             seen_cursor_wall_us = skip.to_wall_us  # the JobPut finds the cursor where this entry leaves it
+
+        # These evaluate the old definition, whose error must not prevent the edit that repairs it.
+        lost_wall_us = self._guard.attempt(self._last_lost_us, old, job, wall_us) if old else None
+        boundaries = self._guard.attempt(self._moved_boundaries, old, job, wall_us) if old else None
 
         put = entries.JobPut(
             job=job,
@@ -246,10 +256,13 @@ class Proposals:
             next_wall_us=next_wall_us,
             call=call,
             has_new_time=self._state.protocol >= Change.ONE_SHOTS and old is not None and has_new_time(old.job, job),
-            lost_wall_us=self._last_lost_us(old, job, wall_us) if old else 0,
-            boundaries=moved_boundaries(self._state, old.job, job, wall_us) if old else (),
+            lost_wall_us=lost_wall_us or 0,
+            boundaries=boundaries or (),
         )
         return [*preceding, put]
+
+    def _moved_boundaries(self, old: JobState, job: Job, wall_us: int) -> tuple[tuple[int, int], ...]:
+        return moved_boundaries(self._state, old.job, job, wall_us)
 
     def _position(self, job: Job, old: JobState | None, schedule: Schedule, wall_us: int) -> tuple[int, int]:
         """Return the cursor and the next tick (0 = none) of a job that is saved at `wall_us`. Raises InvalidRequest.
@@ -271,7 +284,9 @@ class Proposals:
             cursor_wall_us = max(cursor_wall_us, wall_us, next_wall_us)
             next_wall_us = 0
         if job.is_monitor:
-            return position_after_edit(old, job, self._intents.quiet, cursor_wall_us)
+            quiet = self._intents.quiet
+            position = self._guard.attempt(position_after_edit, old, job, quiet, cursor_wall_us) if old else None
+            return position or position_after_edit(None, job, quiet, cursor_wall_us)
         return cursor_wall_us, next_wall_us
 
     def _last_lost_us(self, old: JobState, job: Job, wall_us: int) -> int:
@@ -316,7 +331,7 @@ class Proposals:
         if not isinstance(command, commands.PutJob):
             return False
         old = self._state.named(command.job.name)
-        if old is None:
+        if old is None or old.uid in self._guard.faults:
             return False
         due = 0 < old.next_wall_us <= self._clock.wall_us(now) and not self._intents.quiet.rests
         return (

@@ -76,7 +76,9 @@ class Standalone:
         self.digest, self._unsaved = ~sum(hold.mark.digest for hold in self.holds.values()), None
 
     def _is_readable(self, definition: Definition, turn: Turn) -> bool:
-        """Whether this machine can evaluate a job's schedule. It may lack the time zone."""
+        """Whether this machine can evaluate a job's schedule. It may lack the time zone, or have crashed on the job."""
+        if self._crash_cause(definition):
+            return False
         try:
             job_schedule(definition.job, definition.created_wall_us)
         except InvalidSchedule as error:
@@ -86,6 +88,13 @@ class Standalone:
                 turn.at_once(Alarm("standalone_schedule", f"{why}; install or upgrade its time zone data"))
             return False
         return True
+
+    def _crash_cause(self, definition: Definition) -> str:
+        """Return the error with which a revision of a job has crashed this agent twice; "" if it has not."""
+        for suspect in self._settings.suspects:
+            if suspect.is_local and (suspect.uid, suspect.revision) == (definition.uid, definition.revision):
+                return suspect.cause
+        return ""
 
     # Time
 
@@ -139,6 +148,10 @@ class Standalone:
         grants = {(listed.uid, fencing.cluster, listed.grant) for listed in message.listed}
         marks = (hold.mark for hold in self.holds.values())
         self._drop([self.holds[mark.uid] for mark in marks if (mark.uid, mark.cluster, mark.grant) not in grants], turn)
+
+        causes = ((given, self._crash_cause(given)) for given in message.definitions)
+        if stopped := tuple((given.uid, given.revision, cause) for given, cause in causes if cause):
+            turn.at_once(Send(sender, LocalReports(turn.now.wall_us, stopped=stopped)))
 
         # Update the listed jobs.
         readable = {given.uid: given for given in message.definitions if self._is_readable(given, turn)}

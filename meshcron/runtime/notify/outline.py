@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from meshcron.domain.notices import OVERDUE, Message, Notice
+from meshcron.domain.notices import OVERDUE, SUSPENDED, Message, Notice
 from meshcron.domain.problem_groups import JOBS_MIN, Cause, Group, cause_of, grouped
 from meshcron.runtime.notify import text
 from meshcron.runtime.notify.text import Formatter, RenderedMessage, last_part, one_line, shortened, size
@@ -68,6 +68,8 @@ def _items(
             yield _Item(text.headline(one), error, detail, formatter.read_more(one))
         elif one.status == OVERDUE:
             yield _Item(text.headline(one), link=text.ACKNOWLEDGE + one.job)
+        elif one.status == SUSPENDED:
+            yield _Item(text.headline(one), detail=f"Reason: {one_line(one.reason)}", link=formatter.read_more(one))
         elif one not in recovered:
             yield _Item(text.headline(one) + (text.OUTDATED if one in outdated else ""))
     if recovered:

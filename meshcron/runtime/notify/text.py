@@ -20,7 +20,16 @@ from meshcron.domain.excerpts import excerpt_of, last_steps
 from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
 from meshcron.domain.model import Status
 from meshcron.domain.moments import moment_of
-from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
+from meshcron.domain.notices import (
+    MACHINE_EVENTS,
+    OVERDUE,
+    READ_ONLY,
+    SUSPENDED,
+    EventType,
+    Message,
+    Notice,
+    no_success,
+)
 from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, and_more, reason_of, reworded
 from meshcron.domain.results import warning_words
 from meshcron.text.durations import short
@@ -77,6 +86,7 @@ ENDED: Mapping[str, str] = MappingProxyType(
 MISSED: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "overdue": ("{job} is overdue", "jobs are overdue"),
+        "suspended": ("{job} cannot run", "jobs cannot run"),
         "unreported": ("{job} was not reported", "jobs were not reported"),
         "unknown": ("{job} may have run", "jobs may have run"),
     }
@@ -236,8 +246,8 @@ class Formatter:
             yield from _machine_lines(notice, zone)
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
-        if notice.status == OVERDUE:
-            yield from _overdue_lines(notice, zone)
+        if notice.status in (OVERDUE, SUSPENDED):
+            yield from (_overdue_lines if notice.status == OVERDUE else _suspension_lines)(notice, zone)
             yield from _description(notice, is_alone=is_alone)
             yield self.read_more(notice)
             return
@@ -268,6 +278,8 @@ class Formatter:
         """Return the line with the link to a job's event, or with the command that shows it."""
         if url := self.url(notice):
             return f"Read more: {url}"
+        if notice.status == SUSPENDED:
+            return f"Read more: meshcron show {notice.job}"
         if (
             notice.execution_id
             and notice.status != Status.SKIPPED
@@ -340,6 +352,16 @@ def _overdue_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     yield ACKNOWLEDGE + notice.job
 
 
+def _suspension_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
+    yield one_line(f"{notice.reason[:1].upper()}{notice.reason[1:]}.")
+    yield f"Since: {stamp(notice.at_wall_us, zone)}"
+    if last := _last_success(notice, zone):
+        yield last
+    yield "Other jobs are not affected. This notification is not repeated."
+    yield "If the error names no remedy, check the job's time zone, schedule and calendars, and its last change."
+    yield "The log of that machine has the traceback. Please report it."
+
+
 def _description(notice: Notice, *, is_alone: bool) -> Iterator[str]:
     """Yield the job's description. A message about several events has only its first lines."""
     lines = [plain(line) for line in notice.description.strip().splitlines()]
@@ -376,8 +398,10 @@ def _is_unreported(notice: Notice) -> bool:
 
 def _missed_as(notice: Notice) -> str:
     """Return the key in MISSED for a notice, or "" if its event's own headline applies."""
-    if notice.status == OVERDUE or _is_unreported(notice):
-        return "overdue" if notice.status == OVERDUE else "unreported"
+    if notice.status in (OVERDUE, SUSPENDED):
+        return notice.status
+    if _is_unreported(notice):
+        return "unreported"
     is_unknown = reason_of(notice.reason) in (Reason.CLUSTER_RECOVERED, Reason.NO_MATCHING_AGENT)
     return "unknown" if is_unknown and (notice.event, notice.status) == ("missed", Status.LOST) else ""
 

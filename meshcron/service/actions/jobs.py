@@ -131,7 +131,7 @@ async def acknowledge(
     status, index = job_cache.statuses(now_us).compute(attrs), service.index()
     failed = max((one for one in status.problems if one.status in FAILURES), key=_recency, default=None)
     missed = missed_run(status.problems)
-    if not (status.problems or status.overdue_wall_us):
+    if not (status.problems or status.overdue_wall_us or status.suspension):
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
     run_ids = [one.run_id for one in (failed, missed, *status.problems) if one and one.run_id]
     if run_id not in {"", *run_ids}:

@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.containment import Contained, contain
+from meshcron.domain.acknowledgment import is_acknowledged
 from meshcron.domain.health import UNREPORTED, Health, Problem, RunWarning, overdue_words, problems_of
 from meshcron.domain.model import Job, Status
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
@@ -19,6 +20,7 @@ from meshcron.domain.reasons import (
     sleep_words,
 )
 from meshcron.domain.results import FAILURES, warning_words, worst
+from meshcron.domain.suspensions import Suspension, suspension_note, suspension_words
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import Hold, Holds
 from meshcron.service.health.words import Word
@@ -49,7 +51,8 @@ class JobStatus(Struct, frozen=True):
     result: str = ""
     """The worst last result among its machines, such as `success` or `timeout`; "" = none."""
     needs_attention: bool = False
-    """True if it has failed, is overdue, has missed a run or is unreported, and nobody has acknowledged that."""
+    """True if it has failed, is overdue, has missed a run, is unreported or is suspended, and nobody has acknowledged
+    that."""
     is_running: bool = False
     note: str = ""
     """What keeps it from running, in a few words. A wait for a sleeping machine is only noted here."""
@@ -68,7 +71,10 @@ class JobStatus(Struct, frozen=True):
     warning_code: int | None = None
     """The exit code, if the last success on one of its machines had a warning. That is no reason for `is_warning`."""
     error: str = ""
-    """The cause, if describing the job has failed in this request. Such a job always needs attention."""
+    """The cause, if describing the job has failed in this request. Such a job needs attention, unless its suspension
+    was acknowledged."""
+    suspension: Suspension | None = None
+    """The internal error that keeps it from running, even if that was acknowledged."""
 
     @property
     def is_warning(self) -> bool:
@@ -129,6 +135,8 @@ class Statuses:
             with Contained(attrs.job.name):
                 status = self._from_problems(attrs)
         status = status or JobStatus("unrunnable", ())
+        if status.suspension and status.status == "unrunnable":  # it says more: the job does not run
+            return replace(status, error=cause)
         note = f"cannot be shown because of an internal error: {cause}"
         if status.needs_attention:
             return replace(status, why=(*status.why, f" Its details {note}."), note=f"its details {note}", error=cause)
@@ -137,6 +145,9 @@ class Statuses:
 
     def _from_problems(self, attrs: JobAttributes) -> JobStatus | None:
         """The status by the health records alone; None if they have nothing that needs attention."""
+        if suspension := self._catalog.health.suspensions.get(attrs.uid):
+            why, note = _sentence(suspension_words(attrs.job, suspension)), suspension_note(attrs.job, suspension)
+            return JobStatus("unrunnable", (why,), needs_attention=True, note=note, suspension=suspension)
         records = self._catalog.health.by_job.get(attrs.uid, {}).values()
         problems = sorted((found for health in records for found in problems_of(attrs.job, health)), key=_newest_first)
         trouble = None if attrs.job.disabled else self._trouble(attrs, records, problems, with_acknowledged=False)
@@ -173,6 +184,7 @@ class Statuses:
             or job.paused_until
             or uid in catalog.pending  # a run waits
             or uid in catalog.holders.by_job  # it is standalone
+            or uid in catalog.health.suspensions
             or (job.parent_jobs and self._holds.pause_by_parents(attrs))
             or (job.blackout and self._holds.is_blacked_out(job))
         )
@@ -218,6 +230,14 @@ class Statuses:
             if not trouble:
                 acknowledged = self._trouble(attrs, records, problems, with_acknowledged=True)
 
+        # A suspension is the cause of the other problems, so it comes first. It may be why the job is disabled.
+        suspensions = self._catalog.health.suspensions
+        suspension = suspensions[attrs.uid] if attrs.uid in suspensions else None  # noqa: SIM401 - `get` is a call
+        if suspension and not is_acknowledged(job, suspension.index):
+            trouble = _Verdict("unrunnable", (_sentence(suspension_words(job, suspension)),))
+        if suspension and (trouble or not job.disabled):
+            hold = Hold("unrunnable", suspension_note(job, suspension))
+
         note = hold.note if hold else ""
         if trouble:
             status, why, blocking_run_id = trouble
@@ -225,6 +245,8 @@ class Statuses:
                 note = "paused"  # by `pause_after`, which the status `failed` would hide
         else:
             status, why = self._without_trouble(job, acknowledged, result, hold, is_running=is_running)
+            if suspension and status == "unrunnable":
+                why = _sentence(suspension_words(job, suspension)), _ACKNOWLEDGED
             why = self._with_details(attrs, status, why, warnings, hold, asleep)
             blocking_run_id = acknowledged.run_id if acknowledged else ""
 
@@ -242,6 +264,7 @@ class Statuses:
             blocking_run_id=blocking_run_id,
             is_expected_wait=status == "waiting" and hold is not None and hold.is_expected,
             warning_code=warnings[0].exit_code if warnings else None,
+            suspension=suspension,
         )
 
     # Jobs with problems

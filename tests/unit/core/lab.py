@@ -19,6 +19,7 @@ from meshcron.core.settings import Settings
 from meshcron.domain import commands, notices
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Ending, Execution, Instant, Job, Launch
+from meshcron.domain.suspensions import Suspect
 from meshcron.formats import rows
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.messages import Message
@@ -67,6 +68,11 @@ class Lab:
         self.answers: dict[str, object] = {}
         self.logged: list[effects.LogExecution] = []
         self.alarms: list[str] = []
+        self.contains_errors = False
+        """If True, the agent suspends a job whose decisions raise an exception, as the daemon does."""
+        self.suspects: tuple[Suspect, ...] = ()
+        self.contained: list[tuple[int, str]] = []
+        """The second and the job of each contained error. One that no test has injected is raised."""
         self.running: set[str] = set()
         self.ended: dict[str, Ending] = {}
         self.agent: Agent
@@ -122,6 +128,8 @@ class Lab:
             tokens=(TOKEN,),
             generation=generation,
             protocol_schema=self.schema,
+            contains_errors=self.contains_errors,
+            suspects=self.suspects,
         )
         self._durable = 0
         self._unsynced.clear()
@@ -221,6 +229,10 @@ class Lab:
                     self._inbox.append(events.Delivered(effect.message.id, result))
             case effects.Alarm():
                 self.alarms.append(effect.code)
+            case effects.ContainedError():
+                if str(effect.error) != "injected":
+                    raise effect.error
+                self.contained.append(((self.now().wall_us - START_WALL_US) // SECOND_US, effect.job_name))
             case effects.LogExecution():
                 self.logged.append(effect)
             case effects.LogLine():

@@ -290,6 +290,8 @@ LARGEST: dict[type[Any], list[Entry]] = {
         entries.JobsOverdue(INSTANT, (entries.OverdueJob(INDEX, INDEX, ID, INDEX, False),) * overdue.ITEMS_MAX)
     ],
     entries.ProblemsDerived: [entries.ProblemsDerived(((INDEX, PROBLEM),) * health_upgrade.PROBLEMS_PER_ENTRY, False)],
+    entries.JobSuspended: [entries.JobSuspended(INSTANT, INDEX, INDEX, "suspended", NAME, WORST * ERROR_CHARS_MAX)],
+    entries.JobResumed: [entries.JobResumed(INSTANT, INDEX, INDEX, False)],
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
     entries.NoticeOutcome: [

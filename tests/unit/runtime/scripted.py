@@ -29,6 +29,7 @@ class Script:
         self.heard: list[Event] = []
         self.wakeup_us = FAR_US
         self.leader = ""
+        self.applying = None
         self.state = SimpleNamespace(applied=(7, 1, 0))
         self.at_start: list[Effect] = []
         self.script: Callable[[Event], list[Effect]] = lambda event: []

@@ -5,9 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import Instant
+from meshcron.domain.suspensions import Suspect
 from meshcron.runtime.crashes import FILE, Crashes
 
 
@@ -48,3 +50,37 @@ def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) ->
         crashes.started(at(90))
         warnings.append(crashes.warning(at(100)).partition(". Try")[0])
     assert warnings == ["the agent has crashed or was killed 7 times, most recently on 1970-01-01 01:30 UTC", ""]
+
+
+# The jobs on which the agent has stopped
+
+BACKUP = Suspect(name="backup", uid=7, revision=9, cause="OverflowError: date value out of range")
+
+
+def after_crashes(directory: Path, *suspects: Suspect) -> Crashes:
+    """What the next start knows after build 1 has crashed on each of these jobs."""
+    for suspect in suspects:
+        crashes = Crashes(directory, "a")
+        crashes.started(at(0))
+        crashes.record_suspect(suspect, "1")
+    return Crashes(directory, "a")
+
+
+@pytest.mark.parametrize(
+    ("second", "is_repeated"),
+    [(BACKUP, True), (replace(BACKUP, cause="KeyError: 3"), False), (replace(BACKUP, revision=12), False)],
+)
+def test_only_an_equal_crash_counts_as_repeated(tmp_path, second, is_repeated):
+    assert after_crashes(tmp_path, BACKUP, second).repeated_suspects("1") == (BACKUP,) * is_repeated
+
+
+def test_another_build_and_a_clean_exit_give_the_job_a_new_chance(tmp_path):
+    crashes = after_crashes(tmp_path, BACKUP, BACKUP)
+    assert crashes.repeated_suspects("2") == ()
+    crashes.stopping()
+    assert Crashes(tmp_path, "a").repeated_suspects("1") == ()
+
+
+def test_an_error_that_follows_every_job_stops_only_five(tmp_path):
+    suspects = [replace(BACKUP, uid=uid) for uid in range(8) for _ in range(2)]
+    assert [suspect.uid for suspect in after_crashes(tmp_path, *suspects).repeated_suspects("1")] == [0, 1, 2, 3, 4]

@@ -338,5 +338,6 @@ class HealthRecords:
             self._put(replace(whole_record(self._state, job), removed_holder=name))
 
     def deleted(self, uid: int) -> None:
+        self._rows += self._health.drop_suspension(uid)
         for health in self._health.of(uid):
             self._rows += self._health.drop(health)

@@ -21,12 +21,13 @@ from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.domain.health import has_age_limit
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.notices import NAMES_MAX, EventType, Notice
+from meshcron.domain.notices import NAMES_MAX, SUSPENDED, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
-from meshcron.domain.reasons import MERGED, Reason, reason_of
+from meshcron.domain.reasons import MERGED, WAS_SUSPENDED, Reason, reason_of
 from meshcron.domain.results import is_shutdown
 from meshcron.domain.run_variables import time_of
 from meshcron.domain.subscriptions import Subscription, subscriptions_of
+from meshcron.domain.suspensions import Suspension, suspension_words
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
@@ -41,6 +42,10 @@ NUMBERS = 1 << 20
 def _failures_needed(job: Job) -> int:
     """Return how many consecutive runs of a job must fail before a failure is reported. A pause is always reported."""
     return job.notify.after if job.notify and not pausing_failures(job) else 1
+
+
+def _without_missed(subscription: Subscription) -> Subscription:
+    return replace(subscription, on=tuple(event for event in subscription.on if event != "missed"))
 
 
 def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
@@ -169,6 +174,8 @@ class Notifications:
             return
         if is_shutdown(ended.final):  # not even its output is sent
             return
+        if ended.final.reason == WAS_SUSPENDED and ended.job.uid in self._state.health.suspensions:
+            subscriptions = [_without_missed(subscription) for subscription in subscriptions]  # they have the cause
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED
         is_counted |= final.is_local and final.status is Status.SUCCESS and not result  # another machine fails
@@ -359,6 +366,31 @@ class Notifications:
             self._keep(self._after_missed_alert(self._track(job), [one]))
             if "missed" in one.on:
                 self._add(one, notice, cluster_us)
+
+    def job_suspended(self, job: JobState, suspension: Suspension, cluster_us: int) -> None:
+        """Queue the notification that an internal error keeps a job from running."""
+        notice = Notice(
+            event="missed",
+            job=job.job.name,
+            at_wall_us=suspension.since_wall_us,
+            status=SUSPENDED,
+            reason=suspension_words(job.job, suspension),
+            last_success_wall_us=job.last_success_wall_us,
+        )
+        for subscription in subscriptions_of(self._state.receivers, job.job):
+            if "missed" in subscription.on:
+                self._add(subscription, notice, cluster_us)
+
+    def job_resumed(self, job: JobState, *, has_succeeded: bool) -> None:
+        """Report the recovery of a job whose suspension has ended, or else have its next success do that."""
+        subscriptions = self._by_execution(list(subscriptions_of(self._state.receivers, job.job)))
+        if not has_succeeded or self._state.health.has_problem(job.uid, job.job):
+            self._keep(self._after_missed_alert(self._track(job), subscriptions))
+            return
+        notice = Notice(event="recovery", job=job.job.name, at_wall_us=job.last_success_wall_us, status=Status.SUCCESS)
+        for subscription in subscriptions:
+            if "missed" in subscription.on and "recovery" in subscription.on:
+                self._add(subscription, notice, self._context.now.cluster_us)
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
         """Queue the daily summary of a receiver, and reset its counters."""

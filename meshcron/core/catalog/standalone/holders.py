@@ -62,7 +62,7 @@ class Holders:
     def applied(self, entry: entries.Entry) -> None:
         """Follow an entry that was just applied, whatever it has changed."""
         state, applied = self._state, self._context.applied
-        if isinstance(entry, entries.JobPut | entries.JobDelete):
+        if isinstance(entry, entries.JobPut | entries.JobDelete | entries.JobSuspended):
             for uid in sorted(applied.touched):
                 if uid in state.holders.jobs or uid in state.holders.by_job:
                     self._job_changed(uid)

@@ -1,5 +1,5 @@
-"""Stores the health records of the jobs (domain/health.py), the failed attempts whose retry is undecided, and what
-is known about long runs."""
+"""Stores the health records of the jobs (domain/health.py), their suspensions, the failed attempts whose retry is
+undecided, and what is known about long runs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from msgspec import Struct
 
 from meshcron.domain.health import WHOLE_JOB, Health, OpenRun, problems_of
 from meshcron.domain.model import Execution, Job
-from meshcron.formats.rows import HEALTH, Drop, MetaRow, Row
+from meshcron.domain.suspensions import Suspension
+from meshcron.formats.rows import HEALTH, SUSPENSION, Drop, MetaRow, Row
 
 ATTEMPT = "attempt "
 """The key prefix of the `meta` rows that hold a failed attempt. Its run id and node id follow."""
@@ -24,6 +25,7 @@ DERIVED = "derived"
 _encode = msgspec.json.Encoder().encode
 _health = msgspec.json.Decoder(Health).decode
 _run = msgspec.json.Decoder(OpenRun).decode
+_suspension = msgspec.json.Decoder(Suspension).decode
 _execution = msgspec.json.Decoder(Execution).decode
 
 
@@ -47,6 +49,8 @@ class HealthStates(Struct):
     """The last failed attempt on each machine, by run id and node id, for as long as its run goes on."""
     runs: dict[str, OpenRun] = {}
     """By execution id. Most executions need none."""
+    suspensions: dict[int, Suspension] = {}
+    """By uid."""
     counting: Counting | None = None
     """None until the leader has recorded the time of the upgrade to protocol 6."""
     is_derived: bool = False
@@ -60,6 +64,8 @@ class HealthStates(Struct):
                 self.put_attempt(_execution(text))
             elif key.startswith(OPEN_RUN):
                 self.runs[key.removeprefix(OPEN_RUN)] = _run(text)
+            elif key.startswith(SUSPENSION):
+                self.suspensions[int(key.removeprefix(SUSPENSION))] = _suspension(text)
         self.is_derived = DERIVED in meta
         if COUNTING in meta:
             self.counting = Counting(*map(int, meta[COUNTING].split()))
@@ -125,6 +131,13 @@ class HealthStates(Struct):
         for execution_id in execution_ids:
             del self.runs[execution_id]
         return [Drop("meta", tuple(sorted(OPEN_RUN + one for one in execution_ids)))] if execution_ids else []
+
+    def put_suspension(self, suspension: Suspension) -> list[Row]:
+        self.suspensions[suspension.uid] = suspension
+        return [MetaRow(f"{SUSPENSION}{suspension.uid}", _encode(suspension).decode())]
+
+    def drop_suspension(self, uid: int) -> list[Row]:
+        return [Drop("meta", (f"{SUSPENSION}{uid}",))] if self.suspensions.pop(uid, None) else []
 
     def restart(self, counting: Counting) -> list[Row]:
         self.counting = counting

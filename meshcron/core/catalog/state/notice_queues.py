@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import OVERDUE, Delivery, EventType, Message, Notice, Receiver
+from meshcron.domain.notices import OVERDUE, SUSPENDED, Delivery, EventType, Message, Notice, Receiver
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 WAITING_MAX = 100
@@ -374,6 +374,6 @@ def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
         return False
     if alone:
         return True
-    if (old.status == OVERDUE) != (new.status == OVERDUE):
+    if old.status != new.status and {old.status, new.status} & {OVERDUE, SUSPENDED}:
         return False
     return old.event == new.event and old.agent == new.agent and new.event in PROBLEM_EVENTS | {"recovery"}

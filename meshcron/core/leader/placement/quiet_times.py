@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.overlap import STOPS_MAX
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.schedule.quiet import Quiet, quiet_of_job, quiet_of_pause
@@ -118,7 +119,7 @@ class QuietTimes:
             case _:
                 pass
 
-    def stops(self, candidates: Iterable[Candidate], offset_us: int) -> list[entries.StopEntry]:
+    def stops(self, candidates: Iterable[Candidate], offset_us: int, guard: JobGuard) -> list[entries.StopEntry]:
         """Return the entries that cancel executions which were sent to agents in advance, but are now suppressed.
 
         `offset_us` is wall time minus cluster time.
@@ -138,7 +139,8 @@ class QuietTimes:
                     continue
                 due_us = one.due_cluster_us + offset_us
                 machine = machines.get(one.node_id)
-                if quiet := self.of_job(job, due_us) or (self.of_machine(machine, due_us) if machine else None):
+                of_job = guard.attempt(self.of_job, job, due_us)
+                if quiet := of_job or (self.of_machine(machine, due_us) if machine else None):
                     found.setdefault(quiet.reason, []).append(id_)
         return [
             entries.StopEntry(tuple(ids[at : at + STOPS_MAX]), (), kill=False, reason=reason)

@@ -17,6 +17,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import COUNT_MOST, next_tick
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.schedule.job_schedule import job_schedule
@@ -134,7 +135,8 @@ class MonitorWatch:
     An entry that is proposed again before it is applied has no effect, so nothing is remembered between checks.
     """
 
-    def __init__(self, state: State, clock: ClusterClock, quiet: QuietTimes) -> None:
+    def __init__(self, state: State, clock: ClusterClock, quiet: QuietTimes, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = state
         self._clock = clock
         self._quiet = quiet
@@ -148,12 +150,16 @@ class MonitorWatch:
     def _overdue(self, cluster_us: int, wall_us: int) -> Iterator[Entry]:
         for uid in self._state.monitors.by_uid:
             monitor = self._state.jobs[uid]
-            if monitor.open_ids:
-                yield from self._timeouts(monitor, cluster_us, wall_us)
-            if 0 < monitor.next_wall_us <= wall_us and monitor.epoch == self._state.epoch:
-                yield from self._unanswered(monitor, cluster_us, wall_us)
+            if monitor.open_ids or 0 < monitor.next_wall_us <= wall_us:
+                yield from self._guard.attempt(self._check, monitor, cluster_us, wall_us) or ()
                 if self._counted >= COUNTED_PER_CHECK:
                     return
+
+    def _check(self, monitor: JobState, cluster_us: int, wall_us: int) -> list[Entry]:
+        found = list(self._timeouts(monitor, cluster_us, wall_us))
+        if 0 < monitor.next_wall_us <= wall_us and monitor.epoch == self._state.epoch:
+            found += self._unanswered(monitor, cluster_us, wall_us)
+        return found
 
     def _timeouts(self, monitor: JobState, cluster_us: int, wall_us: int) -> Iterator[Entry]:
         """Yield an entry for each run whose start ping was not followed by a final ping in time."""

@@ -14,6 +14,7 @@ from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.health.lookup import judged_records
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.due_ticks import RECENT_US
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.scheduling.counted_times import CountedTimes
 from meshcron.core.leader.scheduling.hung_runs import HungRuns
 from meshcron.core.shared import Shared
@@ -55,7 +56,8 @@ class OverdueWatch:
     That time needs no schedule, so a job that keeps succeeding costs little. The schedule is evaluated when it comes.
     """
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: Shared, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = shared.state
         self._clock = shared.clock
         self._node_id = shared.settings.node_id
@@ -77,6 +79,10 @@ class OverdueWatch:
         self._led_cluster_us = self._absent_cluster_us = self._clock.cluster_us(now)
         self._checked = now
         self._changed = set(self._state.jobs)
+
+    def check_again(self, uid: int) -> None:
+        """Queue a job that has left the queue while it was suspended."""
+        self._changed.add(uid)
 
     def applied(self, entry: entries.Entry, applied: Applied) -> None:
         self._changed |= applied.touched
@@ -118,9 +124,8 @@ class OverdueWatch:
             sleep, self._sleep = self._sleep, None
             return entries.JobsOverdue(cluster_us, (), sleep=sleep)
         for _ in range(min(QUEUED_PER_CHECK, len(self._changed))):
-            if job := self._watched(uid := self._changed.pop()):
-                for health in judged_records(state, job):
-                    self._queue(uid, min(self._earliest(job, health), self._hung_runs.earliest(job, health, wall_us)))
+            if job := self._watched(self._changed.pop()):
+                self._guard.attempt(self._queue_records, job, wall_us)
         self._changed = self._changed or set()  # an emptied set keeps its size, and `pop` would search all of it
         if cluster_us < self._led_cluster_us + HEARING_US:
             return None
@@ -133,6 +138,10 @@ class OverdueWatch:
             tuple(one for one in found if isinstance(one, Reminder)),
         )
 
+    def _queue_records(self, job: JobState, wall_us: int) -> None:
+        for health in judged_records(self._state, job):
+            self._queue(job.uid, min(self._earliest(job, health), self._hung_runs.earliest(job, health, wall_us)))
+
     def _findings(self, now: Instant) -> list[Finding]:
         """Check the jobs whose time has come, as far as one check may."""
         found: list[Finding] = []
@@ -142,11 +151,14 @@ class OverdueWatch:
             if self._queued.get(uid) == at_us:
                 del self._queued[uid]
                 if job := self._watched(uid):
-                    found += islice(self._check(job, now), ITEMS_MAX - len(found))
+                    found += self._guard.attempt(self._first_findings, job, now, ITEMS_MAX - len(found)) or ()
             if len(found) == ITEMS_MAX:
                 self._changed.add(uid)
                 break
         return found
+
+    def _first_findings(self, job: JobState, now: Instant, count: int) -> list[Finding]:
+        return list(islice(self._check(job, now), count))
 
     def _watched(self, uid: int) -> JobState | None:
         job = self._state.jobs.get(uid)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -16,6 +17,7 @@ from meshcron.domain.model import Member
 from meshcron.domain.rotation import rotation_of
 from meshcron.domain.run_variables import is_logical_time
 from meshcron.domain.standalone import Holder
+from meshcron.errors import ERROR_CHARS_MAX
 from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
@@ -130,6 +132,8 @@ class Exchange:
             return
         if message.wanted:
             self._send(member, frozenset(message.wanted), turn)
+        if message.stopped:
+            self._record_stopped(member, message.stopped, turn)
         if not message.items or sender in self._proposed or not self._shared.ledger.can_propose(turn.now.boot_us):
             return
         if sum(len(one.reports) for one in message.items) > REPORTS_PER_MESSAGE:
@@ -144,6 +148,18 @@ class Exchange:
             self._proposed.add(sender)
             cluster_us = self._shared.clock.cluster_us(turn.now)
             self._shared.ledger.propose(entries.LocalRuns(cluster_us, sender, message.wall_us, items), turn)
+
+    def _record_stopped(self, member: Member, stopped: Iterable[tuple[int, int, str]], turn: Turn) -> None:
+        """Record the jobs that a machine has stopped after crashes. It repeats them for as long as that lasts."""
+        state, ledger = self._state, self._shared.ledger
+        if state.protocol < Change.SUSPENSIONS or not ledger.can_propose(turn.now.boot_us):
+            return
+        cluster_us = self._shared.clock.cluster_us(turn.now)
+        for uid, revision, cause in islice(stopped, DEFINITIONS_PER_MESSAGE):
+            job = state.jobs.get(uid) if state.holders.get(uid, member.number) else None
+            if job and job.revision == revision and uid not in state.health.suspensions:
+                line = " ".join(cause[:ERROR_CHARS_MAX].split())
+                ledger.propose(entries.JobSuspended(cluster_us, uid, revision, "stopped", member.name, line), turn)
 
     def _holder(self, member: Member, some: JobReports) -> Holder | None:
         holder = self._state.holders.get(some.uid, member.number)

@@ -11,6 +11,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import chunked
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import RECENT_US, DueTicks, last_due, next_tick
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.schedule.quiet import quiet_of_job
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
@@ -32,7 +33,8 @@ HEARING_US = 30 * SECOND_US
 class StandaloneWatch:
     """Checks the jobs once a second. An entry that is proposed again before it is applied has no effect."""
 
-    def __init__(self, state: State, clock: ClusterClock, rules: DueTicks) -> None:
+    def __init__(self, state: State, clock: ClusterClock, rules: DueTicks, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = state
         self._clock = clock
         self._rules = rules
@@ -40,11 +42,13 @@ class StandaloneWatch:
     def decide(self, now: Instant, led_us: int) -> Iterator[Entry]:
         """Yield the entries that are due. `led_us` is how long the leader has worked without a suspend."""
         state, cluster_us, wall_us = self._state, self._clock.cluster_us(now), self._clock.wall_us(now)
-        jobs = (state.jobs[uid] for uid in state.holders.jobs if uid in state.holders.by_job)
+        jobs = (
+            state.jobs[uid] for uid in state.holders.jobs.difference(self._guard.faults) if uid in state.holders.by_job
+        )
         due = [one for one in jobs if 0 < one.next_wall_us <= wall_us - BEHIND_US and one.epoch == state.epoch]
         due.sort(key=lambda one: (one.next_wall_us, one.uid))
         for some in chunked(due[:JOBS_PER_CHECK], lambda one: len(state.holders.by_job[one.uid]), HOLDERS_PER_ENTRY):
-            ticks = tuple(self._tick(one, wall_us) for one in some)
+            ticks = tuple(filter(None, (self._guard.attempt(self._tick, job, wall_us) for job in some)))
             yield entries.LocalTicks(cluster_us, now.wall_us, self._clock.offset_us, ticks)
         if led_us >= HEARING_US and (silent := tuple(islice(self._silent(wall_us), JOBS_PER_CHECK))):
             yield entries.HoldersSilent(cluster_us, silent)

@@ -26,6 +26,7 @@ from meshcron.domain.reasons import (
     WAITING_FOR_LOCK,
     WAITING_FOR_PREVIOUS,
     WAITING_FOR_VOTERS,
+    WAS_SUSPENDED,
 )
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
@@ -59,7 +60,7 @@ class Decisions:
         self._obstacles = obstacles
         self._spread = spread
 
-    def decide(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool = False) -> list[Decision]:
+    def decide(self, state: JobState, run: WaitingRun, now: Instant, is_next: bool) -> list[Decision]:
         """Return what to propose about a run. Nothing means that it keeps waiting for the same reason.
 
         `is_next` is true if the run is the next step of its rollout.
@@ -92,6 +93,28 @@ class Decisions:
         return self._keep_waiting(state, run, machine, now, obstacle)
 
     # Skipping
+
+    def abandon(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
+        """Skip a run of a suspended job, which frees its lock and its machine. This evaluates nothing about the job."""
+        self._obstacles.forget(run.key)
+        self._obstacles.reviews.hold(run.uid, run.key)
+        now_us = self._clock.cluster_us(now)
+        skip = Intent(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            tick_wall_us=run.scheduled_wall_us,
+            attempt=run.attempt,
+            trigger=run.trigger,
+            due_cluster_us=now_us,
+            start_by_cluster_us=now_us,
+            targets=(),
+            run_id=run.run_id,
+            pending_key=run.key,
+            reason=WAS_SUSPENDED,
+            env=None if run.has_machine else run.env,
+        )
+        return [skip]
 
     def _unwanted(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> str:
         """Return the reason for skipping a run that its job does not let wait; otherwise an empty string."""

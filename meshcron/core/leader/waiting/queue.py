@@ -7,20 +7,24 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.waiting.decisions import Decision, Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN
 from meshcron.domain.model import Instant, lowest_count
 from meshcron.domain.reasons import WAITING_TO_START
 from meshcron.formats import entries
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
 
 class WaitingRuns:
     """Schedules the waiting runs in the order of their due times, during one leader term."""
 
-    def __init__(self, state: State, obstacles: Obstacles, decisions: Decisions) -> None:
+    def __init__(self, state: State, obstacles: Obstacles, decisions: Decisions, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = state
         self._obstacles = obstacles
         self._decisions = decisions
@@ -49,10 +53,15 @@ class WaitingRuns:
         """Look again at the runs that wait for a change to a job. Call after applying an entry about the job."""
         self._requeue(self._reviews.release(uid))
 
+    def review_job(self, uid: int) -> None:
+        """Look again at all waiting runs of a job."""
+        self._requeue(self._state.pending.get(uid, ()))
+
     def _requeue(self, keys: Iterable[str]) -> None:
         """A run whose check has passed goes first, before anything else can get in its way.
 
         So does a tick that was to be armed on a drained machine: it must move before the next tick replaces it.
+        And so does a run of a suspended job, which may hold a lock.
         """
         for key in keys:
             if (run := self._state.waiting.get(key)) and not run.is_checking:
@@ -60,7 +69,8 @@ class WaitingRuns:
                 is_armed = (
                     run.reason == WAITING_TO_START and run.trigger == "schedule" and job and not job.job.has_conditions
                 )
-                self._reviews.add(key, 0 if run.passed_us or is_armed else self._obstacles.due_us(run))
+                is_urgent = run.passed_us or is_armed or run.uid in self._guard.faults
+                self._reviews.add(key, 0 if is_urgent else self._obstacles.due_us(run))
 
     def next_cluster_us(self) -> int | None:
         """Return the cluster time of the next look: 0 if one is due immediately, None if none is scheduled."""
@@ -91,7 +101,7 @@ class WaitingRuns:
             if run.uid in undecided or run.run_id in moving or starting.get(run.uid, run.run_id) != run.run_id:
                 self._reviews.hold(run.uid, key)
                 continue
-            decisions = self._decisions.decide(state, run, now)
+            decisions = self._decide_run(state, run, now, is_next=False)
             found += [(run.uid, one) for one in decisions]
             if decisions and run.is_retry and lowest_count(state.job.tags) > 1:
                 moving.add(run.run_id)
@@ -101,13 +111,17 @@ class WaitingRuns:
             self._start_rollout_steps(now, undecided, found)
         return found
 
+    def _decide_run(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> list[Decision]:
+        decisions = self._guard.attempt(self._decisions.decide, state, run, now, is_next)
+        return self._decisions.abandon(state, run, now) if decisions is None else decisions
+
     def _start_rollout_steps(self, now: Instant, undecided: Collection[int], found: list[tuple[int, Decision]]) -> None:
         """Start the next machines of each rollout. All runs that are due must have been looked at."""
         rollouts, most = self._obstacles.rollouts, len(found) + REVIEWS_PER_TURN
         for state in rollouts.jobs(undecided):
             free = self._state.free_rollout_steps(state)
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
-                decisions = self._decisions.decide(state, run, now, is_next=True)
+                decisions = self._decide_run(state, run, now, is_next=True)
                 found += [(run.uid, one) for one in decisions]
                 if _has_start(decisions):
                     free -= 1

@@ -8,6 +8,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.store import may_move
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.members.ring import Ring
@@ -36,14 +37,16 @@ class Demands:
         self._by_node = {one.node_id: one for one in intents.candidates}
         self._by_name = {one.name: self._by_number.get(number) for number, one in state.members.items()}
 
-    def find(self) -> dict[int, tuple[Candidate, list[str]]]:
+    def find(self, guard: JobGuard) -> dict[int, tuple[Candidate, list[str]]]:
         """Return each machine to wake with the ids of the runs that need it, by member number."""
         found: dict[int, tuple[Candidate, list[str]]] = {}
         for uid in sorted(self._state.wakes.jobs):
-            job = self._state.jobs[uid]
-            for run_id, one in (*self._of_open(job), *self._of_waiting(job), *self._of_next_tick(job)):
-                found.setdefault(one.number, (one, []))[1].append(run_id)
+            for run_id, machine in guard.attempt(self._of_job, self._state.jobs[uid]) or ():
+                found.setdefault(machine.number, (machine, []))[1].append(run_id)
         return found
+
+    def _of_job(self, job: JobState) -> list[tuple[str, Candidate]]:
+        return [*self._of_open(job), *self._of_waiting(job), *self._of_next_tick(job)]
 
     def _of_next_tick(self, job: JobState) -> Iterator[tuple[str, Candidate]]:
         tick = job.next_wall_us

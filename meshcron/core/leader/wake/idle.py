@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.effects import Send
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.leader.scheduling.scheduler import Scheduler
@@ -29,7 +30,8 @@ QUIET_PERIODS_MAX = 10
 class IdleWatch:
     """Watches the woken machines during one leader term. A new leader counts `idle_after` from its own start."""
 
-    def __init__(self, shared: Shared, intents: IntentBuilder, scheduler: Scheduler) -> None:
+    def __init__(self, shared: Shared, intents: IntentBuilder, scheduler: Scheduler, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = shared.state
         self._clock = shared.clock
         self._ledger = shared.ledger
@@ -75,17 +77,24 @@ class IdleWatch:
         wall_us, until_us = self._clock.wall_us(now), self._clock.cluster_us(now) + within_us
         for run in self._state.waiting.values():
             job = self._state.jobs.get(run.uid)
-            if job is None or run.due_cluster_us > until_us or not self._would_use(job, run, one, member, now):
-                continue
-            if run.trigger == "manual" or not self._intents.quiet.of_job(job, wall_us):
+            is_near = run.due_cluster_us <= until_us
+            if job and is_near and self._guard.attempt(self._run_needs, job, run, one, member, now):
                 return True
         for job in self._state.jobs.values():
             # A job with `wake` has woken the machine ahead of its tick, or would wake it again at once.
             until_us = wall_us + max(within_us, demands.AHEAD_US * job.job.wake)
             is_near = 0 < job.next_wall_us <= until_us
-            if is_near and self._would_use(job, None, one, member, now) and self._has_tick(job, until_us):
+            if is_near and self._guard.attempt(self._tick_needs, job, until_us, one, member, now):
                 return True
         return False
+
+    def _run_needs(self, job: JobState, run: WaitingRun, machine: Candidate, member: Member, now: Instant) -> bool:
+        if not self._would_use(job, run, machine, member, now):
+            return False
+        return run.trigger == "manual" or not self._intents.quiet.of_job(job, self._clock.wall_us(now))
+
+    def _tick_needs(self, job: JobState, until_wall_us: int, machine: Candidate, member: Member, now: Instant) -> bool:
+        return self._would_use(job, None, machine, member, now) and self._has_tick(job, until_wall_us)
 
     def _would_use(self, job: JobState, run: WaitingRun | None, one: Candidate, member: Member, now: Instant) -> bool:
         """Whether a run would be on a machine or need it. It needs nothing while its own machines are unavailable."""

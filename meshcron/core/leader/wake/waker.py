@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from meshcron.core.effects import Send
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.neighbors import NO_MAC
 from meshcron.core.leader.placement.selector import Candidate
@@ -43,7 +44,8 @@ MACHINES_MAX = 20
 class Waker:
     """Wakes machines during one leader term."""
 
-    def __init__(self, shared: Shared, intents: IntentBuilder) -> None:
+    def __init__(self, shared: Shared, intents: IntentBuilder, guard: JobGuard) -> None:
+        self._guard = guard
         self._state = shared.state
         self._clock = shared.clock
         self._ledger = shared.ledger
@@ -80,7 +82,7 @@ class Waker:
     def _due(self, now: Instant) -> tuple[entries.WakeItem, ...]:
         if not self._state.wakes.jobs or not self._ring.failed:
             return ()
-        demands = Demands(self._state, self._clock, self._ring, self._intents, now).find()
+        demands = Demands(self._state, self._clock, self._ring, self._intents, now).find(self._guard)
         excused = rebooting(self._state) if demands else set()
         due = (self._item(one, run_ids, now) for one, run_ids in demands.values() if one.node_id not in excused)
         return tuple(filter(None, due))[:MACHINES_MAX]

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.decisions import Decisions
@@ -43,9 +44,8 @@ class Leader:
     def lead(self) -> None:
         parts = self.book.state, self.clock, self.intents
         obstacles = Obstacles(*parts, None, lambda _now: INDEFINITE_US)
-        self.waiting_runs = WaitingRuns(
-            parts[0], obstacles, Decisions(*parts, obstacles, lambda *args: args[-1].wall_us)
-        )
+        decisions = Decisions(*parts, obstacles, lambda *args: args[-1].wall_us)
+        self.waiting_runs = WaitingRuns(parts[0], obstacles, decisions, JobGuard(parts[0], contains_errors=False))
 
     @staticmethod
     def now(at: float) -> Instant:

@@ -1,0 +1,49 @@
+"""Closes the schedule of a suspended job's old definition, before an edit replaces it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
+from meshcron.core.due_ticks import DueTicks
+from meshcron.core.schedule.quiet import quiet_of_job
+from meshcron.domain.reasons import WAS_SUSPENDED
+from meshcron.formats.entries import Entry, Reseat, Skip
+
+
+def settle_suspended(state: State, rules: DueTicks, job: JobState, wall_us: int) -> tuple[list[Entry], JobState]:
+    """Return the entries that must precede the edit of a suspended job, and the job as they leave it.
+
+    An edit of any other job waits until the scheduler has decided its due ticks, and has followed a step of the clock.
+    """
+    if job.epoch != state.epoch and job.cursor_wall_us > wall_us:
+        # If the edit is refused, the scheduler finds the next tick at the cursor, and computes it again.
+        reseat = Reseat(((job.uid, job.revision, state.epoch, wall_us, wall_us),))
+        return [reseat], replace(job, cursor_wall_us=wall_us)
+    is_started_elsewhere = job.job.is_monitor or job.uid in state.holders.by_job
+    if is_started_elsewhere or not job.cursor_wall_us < job.next_wall_us <= wall_us:
+        return [], job
+    skip = _skip_due_ticks(state, rules, job, wall_us)
+    return [skip], replace(job, cursor_wall_us=skip.to_wall_us)
+
+
+def _skip_due_ticks(state: State, rules: DueTicks, job: JobState, wall_us: int) -> Skip:
+    """Return the record of the due ticks. If the schedule is what fails, only the first of them is known."""
+    tick = job.next_wall_us
+    with suppress(Exception):  # the error that has suspended the job, which is already logged and reported
+        quiet = quiet_of_job(state, job.job, tick)
+        is_suppressed = quiet is not None and not 0 < rules.next_tick(job, quiet.until_wall_us - 1) <= wall_us
+        return rules.skip(job, wall_us, quiet.reason if quiet and is_suppressed else WAS_SUSPENDED)
+    return Skip(
+        uid=job.uid,
+        revision=job.revision,
+        epoch=job.epoch,
+        from_wall_us=tick,
+        to_wall_us=tick,
+        count=1,
+        reason=WAS_SUSPENDED,
+        next_wall_us=tick,
+    )

@@ -1,0 +1,61 @@
+"""The record of a job that meshcron has stopped because of an internal error, and the jobs that have crashed an agent.
+
+core/leader/CONTAINMENT.md has the rules.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from meshcron.domain.model import Job
+
+SuspensionKind = Literal["suspended", "disabled", "stopped"]
+"""`suspended`: a decision of the leader has failed, and is tried again. `disabled`: the job has crashed the leader
+twice. `stopped`: a standalone job has crashed one of its machines twice."""
+
+
+class Suspension(Struct, frozen=True, kw_only=True):
+    """Why a job does not run. Since protocol 12."""
+
+    uid: int
+    kind: SuspensionKind
+    machine: str
+    """The name of the machine on which the error occurred. Its log has the traceback."""
+    cause: str
+    since_wall_us: int
+    index: int
+    """The log entry that recorded it. An acknowledgment covers it from that index on."""
+
+
+class Suspect(Struct, frozen=True, kw_only=True):
+    """The revision of a job that an agent was handling when it crashed."""
+
+    name: str
+    uid: int
+    revision: int
+    cause: str
+    is_local: bool = False
+    """True if the agent was acting as the machine of a standalone job."""
+
+
+def suspension_note(job: Job, suspension: Suspension) -> str:
+    """Describe a suspension in a few words, for a table."""
+    if suspension.kind == "disabled":
+        return "disabled after two crashes"
+    if suspension.kind == "stopped":
+        return f"stopped on {suspension.machine} after two crashes"
+    return "not monitored after an error" if job.standalone else "suspended after an error"
+
+
+def suspension_words(job: Job, suspension: Suspension) -> str:
+    """Describe a suspension in a clause that ends with its cause."""
+    machine, cause = suspension.machine, suspension.cause.removesuffix(".")
+    if suspension.kind == "disabled":
+        return f"the job was disabled, because it crashed the agent on {machine} twice: {cause}"
+    if suspension.kind == "stopped":
+        return f"the job was stopped on {machine}, because it crashed that agent twice: {cause}"
+    if job.standalone:
+        return f"the job may still start on its machines, but is not monitored after an error on {machine}: {cause}"
+    return f"the job is suspended after an error on {machine}: {cause}"
