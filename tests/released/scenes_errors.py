@@ -1,0 +1,56 @@
+"""Scenarios for the rules of protocol 12 about jobs with internal errors, and about queued manual runs."""
+
+from __future__ import annotations
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.suspensions import Suspect
+from meshcron.formats import entries
+from tests.faults.injection import CAUSE, MARKED, failing
+from tests.unit.core.desk import Desk
+from tests.unit.core.leader.error_lab import EVERY_10_S, NEVER, WAITING, edit, run_until, started
+
+
+def _log_of(lab):
+    return [entries.decode(row.body) for row in lab.disk.load().log]
+
+
+def suspended_job():
+    """A child is suspended, and resumes by itself. It is then suspended again, and edited."""
+    lab = started()
+    lab.put("parent", EVERY_10_S)
+    lab.put(MARKED, NEVER, parent_jobs=("parent",))
+    with failing(WAITING):
+        run_until(lab, 25)
+    run_until(lab, 105)
+    with failing(WAITING):
+        run_until(lab, 115)
+    edit(lab, command="repaired")
+    run_until(lab, 125)
+    return _log_of(lab)
+
+
+def crashed_jobs():
+    """The leader disables a job that has crashed it, and its machine stops a standalone job."""
+    lab = started()
+    ordinary = lab.put("ordinary", EVERY_10_S).view
+    local = lab.put("local", EVERY_10_S, standalone=True, tags={"role": "web"}).view
+    lab.suspects = tuple(
+        Suspect(name=view.job.name, uid=view.uid, revision=view.revision, cause=CAUSE, is_local=view is local)
+        for view in (ordinary, local)
+    )
+    lab.crash()
+    run_until(lab, 15)
+    return _log_of(lab)
+
+
+def queued_manual_run():
+    """A manual run of a job with conditions is queued for longer than its start deadline."""
+    desk = Desk()
+    desk.put("job", NEVER, concurrency="queue", start_deadline_us=25 * SECOND_US, wake=True)
+    desk.run()
+    desk.advance(1)
+    desk.run()
+    desk.advance(40)
+    desk.finish()
+    desk.advance(2)
+    return _log_of(desk)

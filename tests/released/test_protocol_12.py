@@ -1,0 +1,37 @@
+"""The sample logs of protocol 12 contain what it added, and the current build computes their recorded rows."""
+
+from __future__ import annotations
+
+from meshcron.domain.suspensions import Suspension
+from meshcron.formats import entries
+from meshcron.formats.protocol import PROTOCOL, Change
+from meshcron.formats.rows import SUSPENSION
+from tests.released.sample import added_by, decoded, effects, logs_of, meta_rows_of, values_in
+
+LOGS = logs_of("protocol-12")
+
+
+def test_each_change_of_protocol_12_has_a_sample():
+    changes = {name for name, protocol in vars(Change).items() if protocol == 12}
+    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS"}
+    assert added_by(12) == ({entries.JobSuspended, entries.JobResumed}, set())
+    assert added_by(12)[0] <= {type(entry) for steps in LOGS.values() for entry in decoded(steps)}
+
+
+def test_each_entry_keeps_its_encoding_and_its_rows():
+    for name, steps in LOGS.items():
+        log = decoded(steps)
+        computed = [[entries.encode(entry).decode(), rows] for entry, rows in zip(log, effects(log)[1], strict=True)]
+        assert computed == steps, name
+
+
+def test_each_kind_of_suspension_is_stored():
+    rows = meta_rows_of(step for steps in LOGS.values() for step in steps)
+    kinds = {suspension.kind for suspension in values_in(rows, SUSPENSION, Suspension)}
+    assert kinds == {"suspended", "disabled", "stopped"}
+
+
+def test_a_queued_manual_run_has_its_recorded_rows_only_with_its_change(monkeypatch):
+    steps = LOGS["queued_manual_run"]
+    monkeypatch.setattr(Change, "QUEUED_MANUAL_RUNS", PROTOCOL + 1)
+    assert effects(decoded(steps))[1] != [rows for _, rows in steps]
