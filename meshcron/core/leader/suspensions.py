@@ -155,8 +155,8 @@ class Suspensions:
             yield from self._drop_old_arrivals(uid)
         self._trials = {uid: trial for uid, trial in self._trials.items() if uid in state.health.suspensions}
         for uid, suspension in state.health.suspensions.items():
-            job = state.jobs[uid]
-            if uid not in self._guard.faults and self._is_resolved(job, suspension, now):
+            job = state.jobs.get(uid)  # a salvaged database may have lost it
+            if job and uid not in self._guard.faults and self._is_resolved(job, suspension, now):
                 has_succeeded = uid in self._trials and job.success_count > self._trials[uid].success_count
                 yield entries.JobResumed(self._clock.cluster_us(now), uid, suspension.index, has_succeeded)
 

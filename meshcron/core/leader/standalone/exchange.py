@@ -157,7 +157,8 @@ class Exchange:
         cluster_us = self._shared.clock.cluster_us(turn.now)
         for uid, revision, cause in islice(stopped, DEFINITIONS_PER_MESSAGE):
             job = state.jobs.get(uid) if state.holders.get(uid, member.number) else None
-            if job and job.revision == revision and uid not in state.health.suspensions:
+            stored = state.health.suspensions.get(uid)
+            if job and job.revision == revision and (stored is None or stored.kind == "suspended"):
                 line = " ".join(cause[:ERROR_CHARS_MAX].split())
                 ledger.propose(entries.JobSuspended(cluster_us, uid, revision, "stopped", member.name, line), turn)
 

@@ -295,6 +295,19 @@ def test_a_machine_stops_and_reports_a_standalone_job_that_has_crashed_it(lab):
     assert (suspension(lab), notices(lab)) == (None, [ALERT, RECOVERY])
 
 
+def test_a_standalone_job_that_fails_on_the_leader_and_on_its_machine_is_shown_as_stopped(lab):
+    """The leader's own record would say that the job may still start."""
+    lab.put(MARKED, EVERY_10_S, standalone=True, tags={"role": "web"})
+    with failing("core/leader/standalone/watch.py:StandaloneWatch._tick"):
+        run_until(lab, 15)
+        assert (suspension(lab), lab.records(MARKED)) == (("suspended", "one", CAUSE), [(10, "success", "")])
+        with failing("core/schedule/job_schedule.py:logical_text"):
+            lab.suspects = (crash_of(lab, 10).suspect,)
+            lab.crash()
+            run_until(lab, 100)
+    assert (suspension(lab), notices(lab)) == (("stopped", "one", CAUSE), [ALERT, ALERT])
+
+
 def test_an_entry_that_cannot_be_applied_disables_nothing_and_is_applied_by_a_build_without_the_error(lab):
     lab.put(MARKED, EVERY_10_S)
     with failing("core/catalog/ticks.py:Ticks._launch"):
