@@ -38,8 +38,13 @@ class AdviceHandler(Handler):
     async def get(self) -> Listing[AdviceJson]:
         review, jobs = Review(self.context.service, hints=False), _enabled(self)
         if self.caller.may("editor"):  # a viewer may not list containers
-            await review.list_projects([job async for job in paced(jobs) if needs_project(job)])
+            await review.list_projects([job async for job in paced(jobs) if self._needs_project(job)])
         return await _listed(self, jobs, review.of_stored)
+
+    def _needs_project(self, job: Job) -> bool:
+        with self.contained(job.name):
+            return needs_project(job)
+        return False
 
 
 class ContainerAdviceHandler(Handler):
@@ -64,7 +69,7 @@ async def _listed(handler: Handler, jobs: Sequence[Job], advise: Callable[[Job],
         with handler.contained(job.name):
             rows += [advice_json(job, advice, "command") for advice in advise(job)]
         if cause := handler.job_errors.get(job.name):
-            rows.append(advice_json(job, Advice("", not_checked(cause)), "command"))
+            rows.append({"job": job.name, "field": "", "level": "warning", "text": not_checked(cause), "remedy": ""})
     return handler.table(rows)
 
 

@@ -17,6 +17,7 @@ from meshcron.domain.pauses import Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
+from meshcron.service.advice.writes import not_checked
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.json_types import Duration, Name, Time, about
@@ -150,11 +151,13 @@ async def _changed(handler: Handler, names: Sequence[str], tag: str, *, stops: b
     warnings = await undelivered(service, uids, stops=stops, tag=tag)
     notes = MachineNotes(service)
     for uid in () if stops else uids:
-        warnings += [
-            f'{service.job_name(uid)} stays {note.words()}; run "meshcron resume --local" on {note.machine}'
-            for note in notes.of(uid)
-            if note.kind == "paused"
-        ]
+        with handler.contained(service.job_name(uid)):
+            warnings += [
+                f'{service.job_name(uid)} stays {note.words()}; run "meshcron resume --local" on {note.machine}'
+                for note in notes.of(uid)
+                if note.kind == "paused"
+            ]
+    warnings += [f"{name}: {not_checked(cause)}" for name, cause in handler.job_errors.items()]
     if handler.optional_body().get("jobs") == [] and not tag:
         warnings.append(NO_JOBS)
     result = _active(handler.context)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, TypedDict
+from collections.abc import Sequence
+from typing import Annotated, ClassVar, NotRequired, TypedDict
 
 from meshcron.api.access.auth import secret_of
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.jobs.pauses import END_LIMIT, JOB_LIMIT, NAME_LIMIT, PauseEnd, PauseJson, pause_json, until_of
 from meshcron.domain.pauses import Paused
-from meshcron.domain.standalone import LocalJob, PauseLocally
+from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import NotFound, Unauthenticated
 from meshcron.pacing import batches
 from meshcron.service.caller import LOCAL, split_local, with_unix_user
@@ -27,6 +28,7 @@ class StandaloneJobJson(StandaloneJson):
 
     name: str
     deleted: Annotated[bool, about("The job was deleted, but its machines have not confirmed that yet.")]
+    error: NotRequired[Annotated[str, about("The cause, if an internal error keeps the notes from being shown.")]]
 
 
 class LocalResultJson(TypedDict):
@@ -60,17 +62,19 @@ class LocalPauseInput(LocalTarget, PauseEnd, total=False):
 class StandaloneHandler(Handler):
     @operation(Section.JOBS, "viewer", "List the standalone jobs with the state of their machines")
     def get(self) -> Listing[StandaloneJobJson]:
-        service, notes = self.context.service, MachineNotes(self.context.service)
-        found = (service.catalog.holders.of(uid) for uid in sorted(service.catalog.holders.by_job))
-        rows: list[StandaloneJobJson] = [
-            {
-                "name": holders[0].job_name,
-                "deleted": service.job_by_uid(holders[0].uid) is None,
-                **views.standalone(holders, notes.of(holders[0].uid)),
-            }
-            for holders in found
-        ]
-        return Listing(batches(rows))
+        holders, notes = self.context.service.catalog.holders, MachineNotes(self.context.service)
+        return Listing(batches([self._row(holders.of(uid), notes) for uid in sorted(holders.by_job)]))
+
+    def _row(self, holders: Sequence[Holder], notes: MachineNotes) -> StandaloneJobJson:
+        name, uid = holders[0].job_name, holders[0].uid
+        state = views.standalone(holders, ())
+        with self.contained(name):
+            state = views.standalone(holders, notes.of(uid))
+        is_deleted = self.context.service.job_by_uid(uid) is None
+        row = StandaloneJobJson(name=name, deleted=is_deleted, machines=state["machines"], notes=state["notes"])
+        if cause := self.job_errors.get(name):
+            row["error"] = cause
+        return row
 
 
 class _OnThisMachine(Handler):

@@ -223,10 +223,10 @@ class JobForm(Page):
 
     def _draft(self, stored: Stored) -> Draft:
         """The form with its initial values."""
-        texts, keys = self._values(stored.job), checksums(job_yaml.by_key(stored.job))
-        return Draft(
-            texts, str(stored.revision), checksums(texts), keys, job_yaml.written(stored.job), checksums(texts)
-        )
+        texts, keys, yaml = self._values(stored.job), "", ""
+        with self.contained(stored.job.name):  # the form also works without the YAML
+            keys, yaml = checksums(job_yaml.by_key(stored.job)), job_yaml.written(stored.job)
+        return Draft(texts, str(stored.revision), checksums(texts), keys, yaml, checksums(texts))
 
     def _submitted(self) -> Draft:
         """The form of this request. An input that is missing, as in a form of an older version, is unchanged."""
@@ -297,12 +297,13 @@ class JobForm(Page):
     ) -> None:
         """If the preview fails, the form is shown without it: the user needs the form to repair the job."""
         errors = dict(errors)
-        draft, job = self._synced(draft, errors)
-        with self.contained(job.name):
+        name = draft.texts["name"]
+        with self.contained(name):
+            draft, job = self._synced(draft, errors)
             preview = self._preview(draft.texts, job, errors)
             self._render(draft, preview, errors, notice, proposes_zone=proposes_zone)
             return
-        cause = self.job_errors[job.name]
+        cause = self.job_errors[name]
         errors.setdefault("schedule", f"The preview cannot be shown because of an internal error: {cause}")
         self._render(draft, Preview(None, self.times(), "", [], 0), errors, notice, proposes_zone=proposes_zone)
 

@@ -123,9 +123,11 @@ class JobsPage(Page):
 
         # The status filters show the counts of `matching`, so selecting Failed does not change the others' counts.
         matching, all_tags = await self._matching(jobs, asked["tag"], asked["q"])
-        finder = self.job_cache.statuses(now_us)
+        finder, offline = self.job_cache.statuses(now_us), self.context.service.offline()
+        if asked["status"] == "unrunnable" and len(matching) <= JOBS_MAX:
+            async for listed in paced(matching):  # a job whose row fails has that status too
+                self._row(listed, finder.of(listed), "", offline, finder)
         statuses = await of_all(finder, matching)
-        offline = self.context.service.offline()
         chosen = matching
         if asked["status"]:
             chosen = [listed for listed in matching if is_in(statuses[listed.uid], asked["status"])]

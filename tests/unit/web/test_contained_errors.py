@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
@@ -51,6 +52,7 @@ OTHER_PATHS = (
 EXPECTED_TEXTS = {
     "/ui": "1 cannot run 1 OK 2 of 2 machines online A job needs attention.",
     "/ui/jobs": "Cannot run 1 Waiting 0 Running 0 OK 1",
+    "/ui/jobs?status=unrunnable": "Cannot run 1 Waiting 0 Running 0 OK 1",
     f"/ui/jobs/{MARKED}": "cannot be shown Edit Disable Delete",
 }
 """What these pages show if the marked job cannot be described."""
@@ -181,6 +183,24 @@ def test_the_form_repairs_a_job_whose_zone_raises(admin, cluster, monkeypatch):
     assert CAUSE not in page(admin, f"/ui/jobs/{MARKED}")
 
 
+@pytest.mark.parametrize("function", ["forms.py:_check_size", "job_files.py:compact"])
+def test_the_form_opens_and_saves_if_the_stored_job_cannot_be_checked_or_written_as_yaml(admin, cluster, function):
+    stored = cluster.views[MARKED].job
+    with failing(f"service/schema/{function}"):
+        form = page(admin, f"/ui/jobs/{MARKED}/edit")
+    assert f"The preview {NOT_SHOWN}" in form
+    assert admin.post(f"/ui/jobs/{MARKED}/edit", **fields(form) | {"timezone": "UTC"}).status == 303
+    assert cluster.views[MARKED].job == replace(stored, timezone="UTC")
+
+
+def test_a_standalone_job_keeps_its_row_and_can_be_resumed(api, cluster, uid):
+    cluster.add_holder(MARKED, "agent1")
+    with failing("service/standalone.py:MachineNotes.of", uid):
+        rows, resumed = api("GET", "/v1/standalone").json, api("POST", "/v1/unpause", {"jobs": [MARKED]})
+    assert rows == [{"name": MARKED, "deleted": False, "machines": ["agent1"], "notes": [], "error": CAUSE}]
+    assert (resumed.status, resumed.json["warnings"]) == (200, [f"{MARKED}: {NOT_CHECKED}"])
+
+
 def test_the_page_of_a_job_that_cannot_be_shown_deletes_it(admin, cluster, uid):
     with failing(RUNS, uid):
         assert admin.send(f"/ui/jobs/{MARKED}", do="ask-delete").status == 200
@@ -221,8 +241,9 @@ def test_apply_stores_all_jobs_if_the_advice_on_one_fails(api, cluster):
     assert {view.job.schedule for view in cluster.views.values()} == {"@hourly"}
 
 
-def test_the_advice_names_the_job_that_was_not_checked(api):
-    with failing("service/advice/review.py:Review.of_stored"):
+@pytest.mark.parametrize("function", ["review.py:Review.of_stored", "engine_exec.py:needs_project"])
+def test_the_advice_names_the_job_that_was_not_checked(api, function):
+    with failing(f"service/advice/{function}"):
         assert [(row["job"], row["text"]) for row in api("GET", "/v1/advice").json] == [(MARKED, NOT_CHECKED)]
 
 
