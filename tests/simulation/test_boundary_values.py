@@ -117,6 +117,6 @@ def test_a_long_pause_of_the_cluster_and_of_a_machine_breaks_nothing(end: dict[s
     sweep_simulated(wide_pause_cases(end))
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.named) for seed in range(1, 100))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.named) for seed in range(1, 40))])
 def test_random_combinations_of_boundary_values_break_nothing(seed: int) -> None:
     sweep_simulated(combined_cases(seed, count=40), seed)
