@@ -15,7 +15,7 @@ from tests.unit.api.api_fake import SECRETS
 from tests.unit.web.job_form import fields
 from tests.unit.web.reading import page, words
 
-pytestmark = pytest.mark.usefixtures("contained")
+pytestmark = [pytest.mark.usefixtures("contained"), pytest.mark.expensive]
 
 SCHEDULE = "service/job_cache.py:JobCache._explained"
 RUNS = "service/job_cache.py:JobCache.runs"
@@ -78,7 +78,6 @@ def health(api, path="/v1/jobs"):
     return {job["name"]: job["health"] for job in api("GET", path).json}
 
 
-@pytest.mark.expensive
 @pytest.mark.parametrize("has_failed", [False, True])
 @pytest.mark.parametrize(
     "function",
