@@ -53,13 +53,18 @@ def read_date_list(text: str) -> list[tuple[date, date, str]]:
 def _rows(text: str) -> list[_Row]:
     """Split the text into rows, omitting empty lines, comments and Excel's `sep=` line."""
     rows: list[_Row] = []
-    separators = _SEPARATORS
+    separators, width = _SEPARATORS, 0
     for number, whole in enumerate(text.splitlines(), 1):
         line = _SPACE.sub(" ", whole.partition("#")[0]).strip()
         if not rows and (named := _SEPARATOR_LINE.fullmatch(whole)):
             separators = named[1]
         elif line.strip(f'{separators}" '):
-            rows.append(_Row(number, whole, line.strip(",;"), _cells(line, separators)))
+            cells = _cells(line, separators)
+            if "\t" in line:  # leading tabs are empty cells, as far as an earlier row has more cells. Others indent
+                leading_tabs = len(whole) - len(whole.lstrip("\t"))
+                cells = [""] * min(leading_tabs, width - len(cells)) + cells
+                width = max(width, len(cells))
+            rows.append(_Row(number, whole, line.strip(",;"), cells))
     return rows
 
 

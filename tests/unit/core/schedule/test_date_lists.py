@@ -51,6 +51,9 @@ def test_date_ranges_are_parsed_from_one_or_two_columns(text: str) -> None:
         ("name,from,to\n,2040-08-06,2040-08-17", ""),
         ("Nr;Name;von;bis\n;;6.8.2040;17.8.2040", ""),
         ("name,from,to,note\n ,2040-08-06,2040-08-17,Closed", "Closed"),
+        ("name\tfrom\tto\n\t2040-08-06\t2040-08-17", ""),
+        ("name\tfrom\tdays\tto\n\t2040-08-06\t12\t2040-08-17", ""),
+        ("from\tto\n\t2040-08-06\t2040-08-17", ""),
         ('name,from,to\n"",2040-08-06,2040-08-17', ""),
     ],
 )
