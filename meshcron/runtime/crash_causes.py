@@ -52,31 +52,31 @@ def _find_suspect(error: Exception, agent: Agent) -> Suspect | None:
     """
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
     is_in_local_module = any(frame.f_globals.get("__name__") in LOCAL_MODULES for frame in frames)
-    for argument in _arguments(frames):
-        if job := _job_of(argument, agent):
+    for name, argument in _arguments(frames):
+        if job := _job_of(name, argument, agent):
             is_local = is_in_local_module and job.job.standalone
             cause = error_words(error)
             return Suspect(name=job.job.name, uid=job.uid, revision=job.revision, cause=cause, is_local=is_local)
     return None
 
 
-def _arguments(frames: list[FrameType]) -> Iterator[object]:
+def _arguments(frames: list[FrameType]) -> Iterator[tuple[str, object]]:
     for frame in frames:
         code = frame.f_code
         for name in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
-            yield frame.f_locals.get(name)
+            yield name, frame.f_locals.get(name)
 
 
-def _job_of(argument: object, agent: Agent) -> JobState | Definition | None:
-    """Return the job that a value is, or that it belongs to, as an execution or a waiting run does."""
+def _job_of(name: str, argument: object, agent: Agent) -> JobState | Definition | None:
+    """Return the job that an argument is, identifies or belongs to, as an execution or a waiting run does."""
     if isinstance(argument, JobState | Definition):
         return argument
     if isinstance(argument, Hold):
         return argument.definition
     if isinstance(argument, Job):
         return agent.state.named(argument.name)
-    uid = getattr(argument, "uid", 0) if isinstance(argument, Struct) else 0
-    if not uid:
+    uid = argument if name == "uid" else getattr(argument, "uid", None)
+    if not isinstance(uid, int):
         return None
     hold = agent.standalone.holds.get(uid)
     return agent.state.jobs.get(uid) or (hold.definition if hold else None)

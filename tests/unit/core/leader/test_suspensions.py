@@ -280,6 +280,24 @@ def test_a_job_that_has_crashed_the_leader_is_disabled_with_the_cause(lab):
     assert (suspension(lab), lab.records(MARKED)[-1]) == (None, (110, "success", ""))
 
 
+def test_a_crash_names_a_job_that_is_known_only_by_its_uid(lab):
+    uid = lab.put(MARKED, EVERY_10_S).view.uid
+    with failing("core/leader/scheduling/scheduler.py:Scheduler._current", uid):
+        assert crash_of(lab, 10).suspect.name == MARKED
+
+
+def test_a_crash_that_concerns_no_job_blames_none(lab, monkeypatch):
+    """The scheduler's local variables still hold the job that it has just decided."""
+
+    def fail(*_):
+        raise RuntimeError("injected")
+
+    lab.put(MARKED, EVERY_10_S)
+    monkeypatch.setattr("meshcron.core.leader.scheduling.scheduler.chunked", fail)
+    crash = crash_of(lab, 10)
+    assert (crash.message, crash.suspect) == (f"internal error: {CAUSE}; the agent exits, jobs keep running", None)
+
+
 def test_a_machine_stops_and_reports_a_standalone_job_that_has_crashed_it(lab):
     lab.put(MARKED, EVERY_10_S, standalone=True, tags={"role": "web"})
     with failing("core/schedule/job_schedule.py:logical_text"):
