@@ -175,7 +175,7 @@ RELEASES = (
 
 LAST_RELEASE = RELEASES[-1]
 
-CI_RELEASE = R_DE51C23F
+CI_RELEASE = R_C02FFA9B
 """The release with which CI runs the long tests. Its older protocol makes them cover a real upgrade."""
 
 OUTDATED = [one for one in RELEASES if one.protocol < UNASKED]
