@@ -89,10 +89,16 @@ class SimulatedAgent(SimulatedApi):
             write_rows(self._database, batch)
 
     def _decide_result(self, host: Host, execution_id: str) -> tuple[int, int]:
-        """Return the exit code and the duration of a process. The jobs of the cases fail at random."""
-        job = host.agent.state.jobs.get(host.agent.runner._seen[execution_id].order.uid)
-        is_healthy = job is not None and job.job.name == EXISTING_NAME
-        return 0 if is_healthy else self._rng.choice((0, 1, 1)), RUN_US
+        """Return the exit code and the duration of a process.
+
+        The jobs of the cases fail at random. Each can succeed, or it would use up a thousand retries within seconds.
+        """
+        order = host.agent.runner._seen[execution_id].order
+        job_state = host.agent.state.jobs.get(order.uid)
+        if job_state is None or job_state.job.name == EXISTING_NAME:
+            return 0, RUN_US
+        success_code = job_state.job.success_exit_codes[0]
+        return self._rng.choice((success_code, 1, 1)), RUN_US
 
 
 def sweep_simulated(cases: Iterable[Case], seed: int = 1) -> None:
