@@ -24,6 +24,15 @@ LAST_YEAR = 2060
 
 DAY = timedelta(days=1)
 
+CYCLE_YEARS, CYCLE = 400, timedelta(days=146_097)
+"""The period after which the Gregorian calendar repeats, with its leap days and weekdays."""
+
+LENGTH_YEARS_MAX = 2000
+"""The library subtracts an event's length from the start of the search, and fails if that is before the year 1."""
+
+REMOVED_CYCLES = "X-MESHCRON-REMOVED-CYCLES"
+"""The property in which `_shorten` records its change. The library copies it to each occurrence."""
+
 SLACK = timedelta(hours=1, minutes=1)
 """How much an all-day event may differ from whole days, because of DST changes and events that end at 23:59."""
 
@@ -57,6 +66,7 @@ def read_ics(text: str, first_year: int) -> tuple[list[Days], list[str]]:
             with _naming(event):
                 _check(event)
                 _repair(event, warnings)
+                _shorten(event)
         zone = _zone(calendar)
         for series in _series(events):
             with _naming(series[0]):
@@ -129,6 +139,23 @@ def _repair(event: Event, warnings: dict[str, str]) -> None:
             rule["UNTIL"] = [until.astimezone(UTC) if start.tzinfo and until.year <= LAST_YEAR else until]
 
 
+def _shorten(event: Event) -> None:
+    """Remove whole calendar cycles from an event that is too long for the library, such as one that ends in 9999."""
+    event.pop(REMOVED_CYCLES, None)
+    if "DTEND" not in event or "RDATE" in event:  # an RDATE may have a length of its own
+        return
+    start, end = _date(event["DTSTART"].dt), event["DTEND"].dt
+    if end.year - start.year > LENGTH_YEARS_MAX:
+        cycles = max(0, (end.year - max(start.year, LAST_YEAR)) // CYCLE_YEARS - 1)
+        event["DTEND"].dt = end - CYCLE * cycles
+        event[REMOVED_CYCLES] = cycles
+
+
+def _real_last_day(occurrence: Event, last: date) -> date:
+    """Add the cycles that `_shorten` has removed to the last day of an occurrence, up to the end of 9999."""
+    return last + min(CYCLE * int(occurrence.get(REMOVED_CYCLES, 0)), date.max - last)
+
+
 def _ends_before_start(event: Event) -> bool:
     if "DTEND" not in event:
         return "DURATION" in event and event["DURATION"].dt < timedelta()
@@ -198,7 +225,7 @@ def _expand(series: list[Event], zone: str, first_year: int, warnings: dict[str,
         if _is_utc(start) and start.time() != time():
             guess = f"{_label(series[0])} has UTC times and was read as {first}. If that is wrong, {ADD_ZONE}"
             warnings.setdefault("zone", guess)
-        yield first, last, _name(one) or _name(series[0])
+        yield first, _real_last_day(one, last), _name(one) or _name(series[0])
 
 
 def _touched(start: date, end: date) -> tuple[date, date]:

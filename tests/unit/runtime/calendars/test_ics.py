@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from meshcron.domain.model import RESOURCE_BYTES_MAX, Resource
 from meshcron.runtime.calendars.child import convert
+from meshcron.runtime.calendars.ics import read_ics
 from tests.unit.runtime.calendars.files import ics
 
 YEARLY = "UID:a SUMMARY:Fair DTSTART;VALUE=DATE:20270402 RRULE:FREQ=YEARLY;COUNT=3"
@@ -206,3 +207,20 @@ def test_an_invalid_file_is_refused_with_a_reason_and_a_hint(text: str, why: str
     reply = convert(text, 2027)
     assert (reply.body, bool(reply.hint)) == ("", True)
     assert re.search(why, reply.why)
+
+
+@pytest.mark.parametrize("header", ["", BERLIN])
+@pytest.mark.parametrize(
+    ("event", "last"),
+    [
+        ("DTSTART;VALUE=DATE:20270301 DTEND;VALUE=DATE:99991231", date(9999, 12, 30)),  # DTEND is exclusive
+        ("DTSTART:20270301T090000Z DTEND:99991231T235959Z", date.max),
+        ("DTSTART;TZID=America/Los_Angeles:20270301T090000 DTEND;TZID=America/Los_Angeles:99991231T235959", date.max),
+        ("DTSTART;VALUE=DATE:20270301 DTEND;VALUE=DATE:99991231 RRULE:FREQ=YEARLY", date.max),
+        ("DTSTART;VALUE=DATE:20270301 DTEND;VALUE=DATE:50000301", date(5000, 2, 28)),
+        ("DTSTART;VALUE=DATE:20270301 RRULE:FREQ=YEARLY;UNTIL=99991231", date(2060, 3, 1)),
+    ],
+)
+def test_an_event_may_last_until_the_end_of_9999(event: str, last: date, header: str) -> None:
+    days, _ = read_ics(ics(event, header=header), 2027)
+    assert (days[0][0], days[-1][1]) == (date(2027, 3, 1), last)
