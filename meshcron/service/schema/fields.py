@@ -17,7 +17,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.formats.containers import CONTAINER_NAME
 from meshcron.service.schema.bodies import JsonObject, kind, printable
 from meshcron.text import values
-from meshcron.text.durations import NEVER
+from meshcron.text.durations import NEVER, in_words
 from meshcron.text.receivers import MAIL_ADDRESS
 from meshcron.text.times import instant_us
 from meshcron.text.values import NAME_BYTES_MAX
@@ -183,15 +183,14 @@ def choice(*words: str) -> Check[str]:
     return check
 
 
-_seconds = number(0, DURATION_US_MAX / SECOND_US)
-
-
 def duration(value: object, path: str) -> int:
     """A Go duration such as `1h30m`, or seconds as a number; in microseconds. "" = 0."""
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise InvalidRequest(path, f"must be a duration, not {kind(value)}", '"10s", "1h30m" or seconds')
     if not isinstance(value, str):
-        return int(_seconds(value, path) * SECOND_US + 0.5)
+        if not 0 <= value <= DURATION_US_MAX / SECOND_US:
+            raise InvalidRequest(path, "is out of range", f"0s to {in_words(DURATION_US_MAX)}")
+        return int(float(value) * SECOND_US + 0.5)
     if not value.strip():
         return 0
     if len(value) > DURATION_CHARS_MAX:

@@ -107,11 +107,12 @@ def test_the_error_for_an_invalid_value_has_the_field_name_a_reason_and_a_hint(c
     assert (error.why + error.hint + error.field).isprintable()
 
 
-@pytest.mark.parametrize(("value", "hint"), [("7300d", "0s to 366 days"), (7300 * 86_400, "0 to 31622400")])
-def test_the_limit_of_a_duration_has_no_exponent(value: object, hint: str) -> None:
+@pytest.mark.parametrize("value", ["7300d", 366 * 86_400 + 1, 3e6 * 86_400, -1, float("nan")])
+def test_the_limit_of_a_duration_is_stated_once_in_days(value: object) -> None:
     with pytest.raises(InvalidRequest) as caught:
         fields.duration(value, "expires_in")
-    assert caught.value.hint == hint
+    assert caught.value.why.endswith("is out of range")
+    assert caught.value.hint == "0s to 366 days"
 
 
 def test_error_names_the_invalid_map_key_or_list_index() -> None:
