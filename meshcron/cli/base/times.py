@@ -45,6 +45,8 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
 
     Accepts `2h` or `1w` (ago, or from now with `ahead`), `yesterday`, `friday`, `2026-12-18`, `20:00`, or a day with a
     time. A time without an offset is in the zone in which the commands print times. Raises Failure for anything else.
+
+    With `ahead`, a time that is after 9999 in UTC means "forever", and becomes the latest time that the API accepts.
     """
     span_us = length_us(text.removeprefix("in ") if ahead else text.removesuffix(" ago"))
     if span_us is not None:
@@ -56,8 +58,8 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
         if moment.tzinfo is None:
             moment = moment.replace(tzinfo=here)
         instant_us = unix_seconds_of(moment) * SECOND_US + moment.microsecond
-        if instant_us <= WALL_US_MAX:
-            return iso(instant_us)
+        if ahead or instant_us <= WALL_US_MAX:
+            return iso(min(instant_us, WALL_US_MAX))
     message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
     raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE)
 

@@ -149,3 +149,17 @@ def test_a_local_time_after_2038_can_be_typed_and_is_shown(here: str) -> None:
     typed = times.instant("--until", "2099-07-01 12:00", NOON_US, ahead=True)
     assert typed == "2099-07-01T10:00:00Z"
     assert times.absolute(times.read(typed) or 0, utc=False) == "2099-07-01 12:00:00"
+
+
+@pytest.mark.usefixtures("any_time_t")
+@pytest.mark.parametrize("here", ["America/Los_Angeles"], indirect=True)
+@pytest.mark.parametrize(
+    ("text", "instant"),
+    [
+        ("9999-12-31 23:59", "9999-12-31T23:59:59Z"),
+        ("9999-12-31T23:59:59-12:00", "9999-12-31T23:59:59Z"),
+        ("9999-12-31 15:59", "9999-12-31T23:59:00Z"),
+    ],
+)
+def test_an_end_after_9999_in_utc_becomes_the_latest_time_of_the_api(here: str, text: str, instant: str) -> None:
+    assert times.instant("--until", text, NOON_US, ahead=True) == instant
