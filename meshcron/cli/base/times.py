@@ -31,6 +31,9 @@ LOCALTIME = Path("/etc/localtime")
 
 HALF_A_YEAR_US = 182 * DAY_US
 
+_YEAR_1000_US = -30_610_224_000 * SECOND_US
+"""Earlier times are not sent: `iso` does not pad their year, and the API reads the year 0001 as "never"."""
+
 
 def read(text: object) -> int | None:
     """An instant of the API in microseconds since 1970. None for "never", and for a value that is not an instant."""
@@ -53,15 +56,18 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
         return iso(max(0, now_us + (span_us if ahead else -span_us)))
     here = UTC if utc else None
     now = moment_of(now_us // SECOND_US, here)
+    examples = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
+    hint = f'Try: {examples} or "2030-01-31 20:00"'
     with suppress(ValueError, OverflowError):
         moment = day_and_time(text, now, ahead=ahead)
         if moment.tzinfo is None:
             moment = moment.replace(tzinfo=here)
         instant_us = unix_seconds_of(moment) * SECOND_US + moment.microsecond
+        if instant_us < _YEAR_1000_US:
+            raise Failure(f'{option}: "{text}" is before 1970. {hint}', USAGE)
         if ahead or instant_us <= WALL_US_MAX:
             return iso(min(instant_us, WALL_US_MAX))
-    message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
-    raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE)
+    raise Failure(f'{option}: "{text}" is not a time. {hint}', USAGE)
 
 
 def day_and_time(text: str, now: datetime, *, ahead: bool) -> datetime:

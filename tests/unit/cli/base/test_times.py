@@ -163,3 +163,10 @@ def test_a_local_time_after_2038_can_be_typed_and_is_shown(here: str) -> None:
 )
 def test_an_end_after_9999_in_utc_becomes_the_latest_time_of_the_api(here: str, text: str, instant: str) -> None:
     assert times.instant("--until", text, NOON_US, ahead=True) == instant
+
+
+@pytest.mark.parametrize("here", ["UTC", "Asia/Tokyo", "America/Los_Angeles"], indirect=True)
+@pytest.mark.parametrize("text", ["0001-01-01", "0001-01-01T00:00:00Z", "0999-06-01 12:00"])
+def test_a_time_before_the_year_1000_is_a_usage_error(here: str, text: str) -> None:
+    with pytest.raises(Failure, match=f'--until: "{text}" is before 1970. Try: 30d'):
+        times.instant("--until", text, NOON_US, ahead=True)
