@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.cache import Cache
 from meshcron.containment import Contained, contain
-from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.constants import INDEFINITE_US, MINUTE_US
 from meshcron.domain.model import Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
@@ -246,7 +246,10 @@ class JobCache:
         return ticks[bisect_left(ticks, next_us) :] or [next_us]
 
     def next_ticks(self, attrs: JobAttributes, now_us: int, count: int) -> list[int]:
-        """The next ticks of a job, however far away."""
+        """The next ticks of a job, up to the end of 9999. Later times cannot be written."""
+        return [tick for tick in self._unlimited_ticks(attrs, now_us, count) if tick <= INDEFINITE_US]
+
+    def _unlimited_ticks(self, attrs: JobAttributes, now_us: int, count: int) -> list[int]:
         next_us = attrs.next_wall_us
         if attrs.job.disabled or not next_us:
             return []

@@ -53,3 +53,11 @@ def test_a_job_that_is_far_ahead_does_not_run_and_other_jobs_do(world: Cluster, 
     assert any(execution.status == "success" for execution in runs_of(world, other_uid))
     jobs = {job["name"]: job for job in api.send("GET", "/v1/jobs").body}
     assert (jobs["far"]["success_count"], jobs["far"]["error_count"]) == (0, 0)
+
+
+@pytest.mark.parametrize("fields", [{}, {"jitter": "1s"}], ids=["plain", "jitter"])
+def test_no_tick_after_9999_is_listed(api: SimulatedApi, fields: dict[str, str]) -> None:
+    body = {"name": "far", "schedule": "@every 1h", "command": "true", "starts_at": "9999-12-31T22:00:00Z"} | fields
+    assert api.send("POST", "/v1/jobs", body).status == 201
+    hours = [tick["at"][:13] for tick in api.send("GET", "/v1/jobs/far/next").body]
+    assert hours == ["9999-12-31T22", "9999-12-31T23"]

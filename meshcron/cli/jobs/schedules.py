@@ -26,6 +26,7 @@ from meshcron.cli.jobs.typed_schedule import (
 )
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
 from meshcron.domain.year_field import year_warning
+from meshcron.text.times import LAST, WALL_US_MAX
 
 OWN_TIMES = ("weeks", "jitter", "blackout", "skip", "paused_until")
 """The keys that make a job run at other times than its schedule says."""
@@ -134,14 +135,14 @@ def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
 
 def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
     """When a job runs next. Only the agent can apply exclusions, such as holidays."""
-    if not any(job.get(key) for key in OWN_TIMES):
+    if job["next"] != LAST and not any(job.get(key) for key in OWN_TIMES):  # LAST may stand for a later time
         return job_ticks(job, now_us, count)
     found = client.get(url_path("jobs", job["name"], "next"), {"count": count})
     return [tick for one in found if (tick := read(one["at"])) is not None]
 
 
 def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
-    """A job's next ticks, up to its `expires_at`.
+    """A job's next ticks, up to its `expires_at` or the end of 9999.
 
     The first tick comes from the cluster, and sets the phase of `@every`.
     """
@@ -152,8 +153,8 @@ def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
     if isinstance(schedule, EverySchedule):
         schedule = replace(schedule, anchor_us=first)
     ticks = next_n(schedule, max(first, now_us), count - 1)
-    expires = read(job["expires_at"])
-    return [first, *(tick for tick in ticks if expires is None or tick <= expires)]
+    end_us = read(job["expires_at"]) or WALL_US_MAX
+    return [first, *(tick for tick in ticks if tick <= end_us)]
 
 
 def _shown_zone(schedule: Schedule, now_us: int) -> str:

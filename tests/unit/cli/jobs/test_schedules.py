@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.base.times import iso
-from meshcron.text.times import NEVER
+from meshcron.text.times import LAST, NEVER
 from tests.unit.cli.conftest import Reply, make_job
 
 NO_AGENT = {"MESHCRON_URL": "http://127.0.0.1:1"}
@@ -182,3 +182,15 @@ def test_the_zone_local_is_that_of_the_terminal(cli: Any, command: str) -> None:
     env = NO_AGENT | {"TZ": "Asia/Tokyo"}
     local, named = (cli(command, "0 3 1 1 *", "--tz", zone, "--json", env=env) for zone in ("local", "Asia/Tokyo"))
     assert (local.exit_code, local.stdout, "18:00:00" in local.stdout) == (0, named.stdout, True)
+
+
+def test_next_lists_no_ticks_after_9999(cli: Any, agent: Any) -> None:
+    agent.jobs["a"] = make_job("a", next="9999-12-31T23:59:49Z")
+    assert json.loads(cli("next", "a", "--json").stdout) == ["9999-12-31T23:59:49Z", LAST]
+
+
+def test_next_asks_the_agent_if_the_next_run_may_be_after_9999(cli: Any, agent: Any) -> None:
+    agent.jobs["a"] = make_job("a", next=LAST)
+    agent.will_respond("GET", "/v1/jobs/a/next", Reply(200, []))
+    result = cli("next", "a")
+    assert (result.exit_code, result.stdout) == (0, "")
