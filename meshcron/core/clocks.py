@@ -45,6 +45,9 @@ RESYNC_ABOVE_US = SECOND_US
 RESYNC_STAMPS = 4
 """How many stamps of a new leader a follower needs before it steps back. Fewer may be left over from a suspend."""
 
+BACKLOG_US = SECOND_US // 10
+"""How long an agent may take to read the messages that have waited for it."""
+
 
 class ClusterClock:
     """Converts readings of this machine's clocks to cluster time and the cluster's wall time."""
@@ -55,6 +58,10 @@ class ClusterClock:
         self.running = False
         """Whether cluster time is known: this agent is the leader or has received a timestamp from one."""
         self.leads = False
+        self.settled_boot_us = 0
+        """Until this time, waiting messages may still move the estimate far forward, so no process may start."""
+        self._first_boot_us: int | None = None
+        """When the first timestamps arrived, until a later one follows. They may have waited for the agent's start."""
         self._lead_us = 0
         """Cluster time minus the local monotonic clock."""
         self._best_us = 0
@@ -84,8 +91,12 @@ class ClusterClock:
         sample_us = cluster_us - now.boot_us
         if not self.running:
             self._lead_us = self._best_us = sample_us
-            self._window_boot_us = now.boot_us
+            self._window_boot_us = self._first_boot_us = now.boot_us
             self.running = True
+        elif self._first_boot_us is not None and now.boot_us - self._first_boot_us > BACKLOG_US:
+            if now.boot_us - self._first_boot_us > WINDOW_US:  # the agent may have been frozen, so this one is old too
+                self.settled_boot_us = now.boot_us + BACKLOG_US
+            self._first_boot_us = None
         self._best_us = sample_us if self._new_stamps == 0 else max(self._best_us, sample_us)
         self._lead_us = max(self._lead_us, sample_us)
         if self._new_stamps is not None:

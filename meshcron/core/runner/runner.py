@@ -159,9 +159,9 @@ class Runner:
         """Return the monotonic time of the next process start, signal deadline or retransmission."""
         wakeups: list[int] = []
         if self._may_start and (next_us := self._queue.next_cluster_us()) is not None:
-            wakeups.append(self._clock.boot_us(next_us))
+            wakeups.append(max(self._clock.boot_us(next_us), self._clock.settled_boot_us))
         if self._may_start and (early := self.early.next_wakeup(has_slot=self._has_spare_slot())) is not None:
-            wakeups.append(early)
+            wakeups.append(max(early, self._clock.settled_boot_us))
         if (deadline := self._deadlines.next_wakeup()) is not None:
             wakeups.append(deadline)
         if self._reboots and (reboot := self._reboots.next_wakeup()) is not None:
@@ -272,7 +272,7 @@ class Runner:
     def _fire(self, turn: Turn) -> None:
         """Start as many due executions as the limit on concurrent processes allows. The others wait, earliest due
         first."""
-        if not self._may_start:
+        if not self._may_start or turn.now.boot_us < self._clock.settled_boot_us:
             return
         cluster_us = self._clock.cluster_us(turn.now)
         self.early.expire(cluster_us)

@@ -79,6 +79,8 @@ def test_the_timeout_counts_from_when_the_start_barrier_opens(restart: bool) -> 
 def test_a_process_that_was_spawned_early_gives_up_its_slot_to_an_execution_that_is_due() -> None:
     hand = waiting("x", "y", "z")
     assert (hand.starts, hand.runner.running) == (["x", "y"], 0)
+    hand.acknowledge()  # the estimate of cluster time settles
+    hand.advance_to(9.92)
     hand.run(order("now"), order("too"))
     assert cancels(hand) == {"y"}
     report(hand, events.ProcessCancelled("y"))

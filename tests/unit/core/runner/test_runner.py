@@ -165,6 +165,16 @@ def test_a_delayed_message_from_the_leader_does_not_set_the_agent_clock_back(han
     assert sorted(hand.starts) == ["x", "y"]
 
 
+def test_an_agent_that_was_frozen_after_an_old_timestamp_reads_newer_ones_before_it_starts_an_order(hand: Hand) -> None:
+    """The first timestamp is 300 s old. At second 400, the agent reads the messages of seconds 100 and 400."""
+    hand.run(order("old", due=-500, start_by=-400), stamp_us=second(-300))
+    hand.advance_to(400)
+    assert hand.run(order(due=100, start_by=220, wait_until=220), stamp_us=second(100)) == [("accepted", "")]
+    hand.acknowledge()
+    hand.advance_to(401)
+    assert (hand.starts, hand.knows()) == ([], "ended")
+
+
 def test_an_execution_is_marked_as_starting_on_disk_before_its_process_is_spawned(hand: Hand) -> None:
     """If the agent crashes around the time of the spawn, it finds the state `starting` after its restart. It then does
     not start the process a second time."""

@@ -160,6 +160,7 @@ def test_an_early_start_takes_a_kept_slot_only_for_a_job_that_has_no_slot() -> N
 def test_a_blocked_run_does_not_cancel_the_early_start_of_another_job() -> None:
     machine = Machine(16, lead_us=LEAD_US)
     machine.order(*runs("hang", 14))
+    machine.advance_to(1)
     machine.order("backup", due=10)
     machine.advance_to(9.8)
     machine.order("last")
