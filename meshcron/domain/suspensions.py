@@ -8,12 +8,15 @@ from __future__ import annotations
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.domain.model import Job
 
 SuspensionKind = Literal["suspended", "disabled", "stopped"]
 """`suspended`: a decision of the leader has failed, and is tried again. `disabled`: the job has crashed the leader
-twice. `stopped`: a standalone job has crashed one of its machines twice."""
+twice. `stopped`: a standalone job has crashed one of its machines twice, or that machine lacks its time zone."""
+
+_ZONE_ADVICE = "; install or upgrade tzdata there, or choose another zone"
 
 
 class Suspension(Struct, frozen=True, kw_only=True):
@@ -40,12 +43,33 @@ class Suspect(Struct, frozen=True, kw_only=True):
     """True if the agent was acting as the machine of a standalone job."""
 
 
+def zone_cause(why: str) -> str:
+    """Return the cause for a stored time zone that cannot be read. The hint for a typing error would mislead."""
+    return why + _ZONE_ADVICE
+
+
+def is_zone_cause(cause: str) -> bool:
+    """Whether a cause comes from `zone_cause`."""
+    return cause.endswith(_ZONE_ADVICE)
+
+
+def keeps_definition(old: Job, new: Job) -> bool:
+    """Whether an edit at most pauses a job or changes its metadata, as an acknowledgment does. It repairs nothing."""
+    return replace(new, metadata=old.metadata, paused_until=old.paused_until, paused_by=old.paused_by) == old
+
+
+def needs_no_schedule(old: Job, new: Job) -> bool:
+    """Whether an edit keeps the definition of a job, or only disables it. This must work without its time zone."""
+    return keeps_definition(replace(old, disabled=True) if new.disabled else old, new)
+
+
 def suspension_note(job: Job, suspension: Suspension) -> str:
     """Describe a suspension in a few words, for a table."""
     if suspension.kind == "disabled":
         return "disabled after two crashes"
     if suspension.kind == "stopped":
-        return f"stopped on {suspension.machine} after two crashes"
+        why = "an error" if is_zone_cause(suspension.cause) else "two crashes"
+        return f"stopped on {suspension.machine} after {why}"
     return "not monitored after an error" if job.standalone else "suspended after an error"
 
 
@@ -54,6 +78,8 @@ def suspension_words(job: Job, suspension: Suspension) -> str:
     machine, cause = suspension.machine, suspension.cause.removesuffix(".")
     if suspension.kind == "disabled":
         return f"the job was disabled, because it crashed the agent on {machine} twice: {cause}"
+    if suspension.kind == "stopped" and is_zone_cause(cause):
+        return f"the job cannot start on {machine}: {cause}"
     if suspension.kind == "stopped":
         return f"the job was stopped on {machine}, because it crashed that agent twice: {cause}"
     if job.standalone:

@@ -18,12 +18,14 @@ from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
+from meshcron.core.schedule.missing_zones import zone_problem
 from meshcron.core.schedule.quiet import excluded
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Instant, Job
 from meshcron.domain.notices import Message, Notice
+from meshcron.domain.suspensions import needs_no_schedule
 from meshcron.errors import InvalidRequest
 from meshcron.formats.protocol import Change
 from meshcron.runtime.calendars.reader import CalendarReader
@@ -50,6 +52,9 @@ class Schedules:
     def check_job(self, command: PutJob) -> None:
         """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
         job, now = command.job, self._now()
+        old = self._agent.state.job_view(job.name)
+        if old and needs_no_schedule(old.job, job) and zone_problem(job):
+            return
         schedule = grammar.parse(
             job.schedule,
             timezone=job.timezone,
@@ -61,7 +66,6 @@ class Schedules:
             read_window(window)
         if job.weeks > 1 and not job.starts_at_wall_us:
             raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
-        old = self._agent.state.job_view(job.name)
         check_monitor(command, old.job if old else None, schedule)
         if old is None and command.from_file and schedule.kind == "at":
             return
@@ -95,7 +99,7 @@ class Schedules:
     def moved_tick(self, old: Job, new: Job) -> tuple[int, int, int] | None:
         """Return the time whose jitter an edit moves across the present: without jitter, before and after the edit."""
         state = self._agent.state.named(new.name)
-        if state is None:
+        if state is None or zone_problem(old):
             return None
         created_us, cursor_us = state.created_wall_us, max(self._now().wall_us, state.cursor_wall_us)
         before, after = (job_schedule(replace(job, jitter=0), created_us) for job in (old, new))
@@ -125,8 +129,8 @@ class Schedules:
         return JobRounds(state, replace(stored, job=job) if stored else self._draft(job), self._now().wall_us)
 
     def is_rescheduled_parent(self, old: Job, new: Job) -> bool:
-        """Return whether an edit changes the schedule of a job that has children."""
-        return is_rescheduled_parent(self._agent.state, old, new)
+        """Return whether an edit changes the schedule of a job that has children. False if the old one is unknown."""
+        return not zone_problem(old) and is_rescheduled_parent(self._agent.state, old, new)
 
     def descendant_rounds(self, name: str) -> Iterator[tuple[str, JobRounds]]:
         """Yield the name and the rounds of each job whose rounds depend on the schedule of this one."""

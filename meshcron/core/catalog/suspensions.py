@@ -9,8 +9,7 @@ from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.model import Job
-from meshcron.domain.suspensions import Suspension
+from meshcron.domain.suspensions import Suspension, keeps_definition
 from meshcron.formats import entries
 
 
@@ -56,17 +55,13 @@ class SuspensionRecords:
         return None
 
     def put_job(self, entry: entries.JobPut) -> JobResponse:
-        """Create or replace a job. An edit ends its suspension, but an acknowledgment, which is metadata, does not."""
+        """Create or replace a job. An edit ends its suspension, but a pause or an acknowledgment does not."""
         old = self._state.named(entry.job.name)
         response = self._jobs.put(entry)
-        if old and old.uid in self._state.health.suspensions and _differ_beyond_metadata(old.job, entry.job):
+        if old and old.uid in self._state.health.suspensions and not keeps_definition(old.job, entry.job):
             self._end(self._state.jobs[old.uid], has_succeeded=False)
         return response
 
     def _end(self, job: JobState, *, has_succeeded: bool) -> None:
         self._context.rows += self._state.health.drop_suspension(job.uid)
         self._notifications.job_resumed(job, has_succeeded=has_succeeded)
-
-
-def _differ_beyond_metadata(old: Job, new: Job) -> bool:
-    return replace(old, metadata=None) != replace(new, metadata=None)

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.suspensions import SuspensionKind
+from meshcron.domain.suspensions import SuspensionKind, zone_cause
 from meshcron.errors import InvalidSchedule, error_words
 from meshcron.formats.protocol import Change
 
@@ -61,7 +61,6 @@ class JobGuard:
 
 
 def _cause_of(error: Exception) -> str:
-    """A stored time zone was valid on the leader that accepted it, so the hint for a typing error would mislead."""
     if isinstance(error, InvalidSchedule) and error.field == "timezone":
-        return f"{error.why}; install or upgrade tzdata there, or choose another zone"
+        return zone_cause(error.why)
     return error_words(error)

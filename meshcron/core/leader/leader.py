@@ -303,8 +303,8 @@ class LeaderTerm:
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < checked_us
 
     def _watch_suspensions(self, turn: Turn) -> None:
-        has_any = self._guard.faults or self._state.health.suspensions
-        if has_any and not self._cold and self._ledger.can_propose(turn.now.boot_us):
+        has_work = self._guard.faults or self._state.health.suspensions or not self._suspensions.has_read_zones
+        if has_work and not self._cold and self._ledger.can_propose(turn.now.boot_us):
             self._suspensions.watch(turn)
 
     def _watch_monitors(self, turn: Turn) -> None:

@@ -22,7 +22,7 @@ from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.open_times import check_not_open
 from meshcron.core.leader.placement.overlap import apply_policy, may_run, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
-from meshcron.core.leader.scheduling.repairs import settle_suspended
+from meshcron.core.leader.scheduling.repairs import put_without_schedule, settle_suspended
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
@@ -30,11 +30,13 @@ from meshcron.core.one_shots import has_already_run, has_new_time
 from meshcron.core.parent_order import moved_boundaries
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
+from meshcron.core.schedule.missing_zones import zone_problem
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
 from meshcron.domain.run_variables import as_of_us, logical_in
+from meshcron.domain.suspensions import needs_no_schedule
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.backfills import is_backfill_time
@@ -215,6 +217,8 @@ class Proposals:
         check_edit(self._state, job, old, lambda node_id: self._availability.is_heard(node_id, now))
         if old is None or old.job.notify != job.notify:
             self._check_receivers(job)
+        if old and needs_no_schedule(old.job, job) and zone_problem(job):
+            return put_without_schedule(self._state, self._scheduler.rules, old, job, wall_us, call)
         schedule = grammar.parse(
             job.schedule,
             timezone=job.timezone,

@@ -15,11 +15,12 @@ from meshcron.core.leader.job_guard import Fault, JobGuard
 from meshcron.core.leader.scheduling.overdue import OverdueWatch
 from meshcron.core.leader.scheduling.pairing import RUNS_PER_PARENT_MAX
 from meshcron.core.leader.scheduling.scheduler import Scheduler
+from meshcron.core.schedule.missing_zones import read_zone
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Instant
-from meshcron.domain.suspensions import Suspension
+from meshcron.domain.suspensions import Suspension, is_zone_cause
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import Change
@@ -61,6 +62,7 @@ class Suspensions:
         self._trials: dict[int, Trial] = {}
         self._marked_overdue: set[int] = set()
         """The faults that were reported in a cluster that cannot store them yet."""
+        self.has_read_zones = False
 
     # New faults
 
@@ -81,6 +83,14 @@ class Suspensions:
             if protocol >= Change.SUSPENSIONS:
                 found.append(self._entry(suspect.uid, fault, now))
         return found
+
+    def _read_zones(self) -> None:
+        """Suspend the jobs whose time zone this leader lacks. A nightly job would look healthy until it is due."""
+        if self._state.protocol >= Change.SUSPENSIONS:
+            self.has_read_zones = True
+            for job in self._state.jobs.values():
+                if job.next_wall_us:
+                    self._guard.attempt(_read_zone, job)
 
     def report_errors(self, turn: Turn) -> None:
         """Log the guard's new errors, and propose their records. The jobs' waiting runs are then skipped."""
@@ -139,6 +149,8 @@ class Suspensions:
 
     def watch(self, turn: Turn) -> None:
         """Try the jobs again whose delay is over, and keep the stored records in step with the faults."""
+        if not self.has_read_zones:
+            self._read_zones()
         for uid, fault in list(self._guard.faults.items()):
             job = self._state.jobs.get(uid)
             is_due = turn.now.boot_us >= self._retry_boot_us.get(uid, INDEFINITE_US)
@@ -173,12 +185,20 @@ class Suspensions:
         if suspension.kind == "stopped":
             holders = (holder for holder in self._state.holders.of(job.uid) if holder.name == suspension.machine)
             return all(holder.reported_wall_us > suspension.since_wall_us for holder in holders)
+        # If the job's own zone was missing, and not that of a parent, reading it is proof enough.
+        zone = self._guard.attempt(_read_zone, job) if is_zone_cause(suspension.cause) else None
+        if zone and ascii(zone) in suspension.cause:
+            return True
 
         current = Trial(job.cursor_wall_us, job.success_count, job.error_count)
         trial = self._trials.setdefault(job.uid, current)
         if not trial.progress_boot_us and (trial != current or job.uid in self._state.running_of):
             trial.progress_boot_us = now.boot_us
         return 0 < trial.progress_boot_us <= now.boot_us - CONFIRM_US
+
+
+def _read_zone(job: JobState) -> str:
+    return read_zone(job.job)
 
 
 def _describes(stored: Suspension | None, fault: Fault, machine: str) -> bool:

@@ -8,6 +8,7 @@ are skipped (a gap, in spring), and some occur twice (an overlap, in autumn).
 from __future__ import annotations
 
 import re
+import struct
 from datetime import date, tzinfo
 from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
@@ -129,13 +130,17 @@ def wall_clock(name: str) -> WallClock:
 
 def _load(name: str) -> ZoneInfo | None:
     """Load a time zone. Returns None if the name is unknown (KeyError), not a zone (ValueError) or a directory
-    (OSError)."""
+    (OSError). Raises InvalidSchedule if its file is truncated."""
     if not _ZONE_NAME.fullmatch(name):
         return None
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
         return None
+    except struct.error:
+        raise InvalidSchedule(
+            f"the file of the time zone {name!a} is damaged", "reinstall tzdata", field="timezone"
+        ) from None
 
 
 FIRST_S: Final = 0

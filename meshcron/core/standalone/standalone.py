@@ -8,6 +8,7 @@ from meshcron.core.effects import Alarm, Respond, Send
 from meshcron.core.results import status_of
 from meshcron.core.runner.runner import Runner
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.missing_zones import zone_problem
 from meshcron.core.settings import Settings
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.holds import DEFINITION, MARK, Hold, Mark
@@ -149,7 +150,7 @@ class Standalone:
         marks = (hold.mark for hold in self.holds.values())
         self._drop([self.holds[mark.uid] for mark in marks if (mark.uid, mark.cluster, mark.grant) not in grants], turn)
 
-        causes = ((given, self._crash_cause(given)) for given in message.definitions)
+        causes = ((given, self._crash_cause(given) or zone_problem(given.job)) for given in message.definitions)
         if stopped := tuple((given.uid, given.revision, cause) for given, cause in causes if cause):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, stopped=stopped)))
 

@@ -357,7 +357,7 @@ def _suspension_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     yield f"Since: {stamp(notice.at_wall_us, zone)}"
     if last := _last_success(notice, zone):
         yield last
-    yield "Other jobs are not affected. This notification is not repeated."
+    yield "Jobs that do not depend on it still run. This notification is not repeated."
     yield "If the error names no remedy, check the job's time zone, schedule and calendars, and its last change."
     yield "The log of that machine has the traceback. Please report it."
 

@@ -22,7 +22,7 @@ ON_STEADY = {"tags": {"meshcron.host": "three"}, "concurrency": "allow", "catch_
 """The machine `three` never leads, so it is never restarted."""
 
 DAMAGES = {
-    "Test/Truncated": (lambda file: file.write_bytes(file.read_bytes()[:30]), "struct.error: unpack requires a buffer"),
+    "Test/Truncated": (lambda file: file.write_bytes(file.read_bytes()[:30]), "zone 'Test/Truncated' is damaged"),
     "Test/Missing": (Path.unlink, "unknown time zone 'Test/Missing'; install or upgrade tzdata there"),
 }
 """For each zone: what happens to its file, and a part of the error that follows."""
@@ -56,6 +56,10 @@ def test_a_zone_that_raises_and_a_missing_zone_stop_only_their_job(tmp_path: Pat
     def mail_about(text: str):
         return next((mail for mail in mailbox.mails if text in " ".join(mail.get_content().split())), None)
 
+    def ticks_of_other() -> list[float]:
+        return sorted(datetime.fromisoformat(line).timestamp() for line in ticks_file.read_text().split())
+
+    ticks_file.touch()
     with Mailbox() as mailbox:
         try:
             for agent in cluster.agents:
@@ -67,11 +71,12 @@ def test_a_zone_that_raises_and_a_missing_zone_stop_only_their_job(tmp_path: Pat
             wait_for(lambda: cluster.leader is not steady, "a leader with a higher priority", FORM_SECONDS)
             steady.add("other", f"echo $MESHCRON_SCHEDULED_AT >>{ticks_file}", "*/2 * * * * *", **ON_STEADY)
             steady.add("report", "true", "*/2 * * * * *", **ON_STEADY)
-            receiver = {"name": "ops", "to": "ops@example.org", "server": f"smtp://127.0.0.1:{mailbox.port}"}
-            steady.call("POST", "/v1/notify", receiver)
+            receiver = {"to": "ops@example.org", "server": f"smtp://127.0.0.1:{mailbox.port}"}
             wait_for(lambda: all(agent.mesh["protocol"] == UNASKED for agent in cluster.agents), "the newest protocol")
 
-            for zone, (damage, error) in DAMAGES.items():
+            for number, (zone, (damage, error)) in enumerate(DAMAGES.items()):
+                # Each zone has its own receiver, because a receiver's second failure waits for a minute.
+                steady.call("POST", "/v1/notify", receiver | {"name": f"ops{number}"})
                 leader = cluster.leader
                 leader.call("PATCH", "/v1/jobs/report", {"timezone": zone})
                 damage(zones / zone)
@@ -87,12 +92,14 @@ def test_a_zone_that_raises_and_a_missing_zone_stop_only_their_job(tmp_path: Pat
                     assert (health["status"], health["needs_attention"]) == ("unrunnable", True)
                     assert error in health["reason"]
 
+                enough = len(ticks_of_other()) + 2
+                wait_for(lambda enough=enough: len(ticks_of_other()) >= enough, "two runs of the other job")
                 set_zone_on_the_page(cluster.followers[0], "UTC")
                 for agent in cluster.agents:
                     wait_for(lambda agent=agent: health_on(agent)["status"] == "ok", "a success after the repair")
+                steady.call("DELETE", f"/v1/notify/ops{number}")
 
-            ticks = sorted(datetime.fromisoformat(line).timestamp() for line in ticks_file.read_text().split())
-            assert {later - earlier for earlier, later in pairwise(ticks)} == {2}
+            assert {later - earlier for earlier, later in pairwise(ticks_of_other())} == {2}
             assert sum("cannot run" in mail["Subject"] for mail in mailbox.mails) == len(DAMAGES)
             assert not any("the agent exits" in agent.log for agent in cluster.agents)
         finally:

@@ -70,6 +70,8 @@ class Lab:
         self.alarms: list[str] = []
         self.contains_errors = False
         """If True, the agent suspends a job whose decisions raise an exception, as the daemon does."""
+        self.expected_error = "injected"
+        """A part of the only error that the agent may contain."""
         self.suspects: tuple[Suspect, ...] = ()
         self.contained: list[tuple[int, str]] = []
         """The second and the job of each contained error. One that no test has injected is raised."""
@@ -230,7 +232,7 @@ class Lab:
             case effects.Alarm():
                 self.alarms.append(effect.code)
             case effects.ContainedError():
-                if str(effect.error) != "injected":
+                if self.expected_error not in str(effect.error):
                     raise effect.error
                 self.contained.append(((self.now().wall_us - START_WALL_US) // SECOND_US, effect.job_name))
             case effects.LogExecution():

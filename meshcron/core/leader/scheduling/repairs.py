@@ -10,8 +10,9 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.due_ticks import DueTicks
 from meshcron.core.schedule.quiet import quiet_of_job
+from meshcron.domain.model import Job
 from meshcron.domain.reasons import WAS_SUSPENDED
-from meshcron.formats.entries import Entry, Reseat, Skip
+from meshcron.formats.entries import Entry, JobPut, Reseat, Skip
 
 
 def settle_suspended(state: State, rules: DueTicks, job: JobState, wall_us: int) -> tuple[list[Entry], JobState]:
@@ -28,6 +29,28 @@ def settle_suspended(state: State, rules: DueTicks, job: JobState, wall_us: int)
         return [], job
     skip = _skip_due_ticks(state, rules, job, wall_us)
     return [skip], replace(job, cursor_wall_us=skip.to_wall_us)
+
+
+def put_without_schedule(
+    state: State, rules: DueTicks, old: JobState, job: Job, wall_us: int, call: str
+) -> list[Entry]:
+    """Return the entries that disable, pause or acknowledge a job whose time zone the leader cannot read.
+
+    Unless the job is disabled, its due times stay undecided, so they can still catch up.
+    """
+    needs_reseat = old.epoch != state.epoch and old.cursor_wall_us > wall_us
+    preceding, settled = settle_suspended(state, rules, old, wall_us) if job.disabled or needs_reseat else ([], old)
+    next_wall_us = wall_us if needs_reseat else old.next_wall_us
+    put = JobPut(
+        job=job,
+        seen_revision=old.revision,
+        seen_cursor_wall_us=settled.cursor_wall_us,
+        wall_us=wall_us,
+        cursor_wall_us=settled.cursor_wall_us,
+        next_wall_us=0 if job.disabled else next_wall_us,
+        call=call,
+    )
+    return [*preceding, put]
 
 
 def _skip_due_ticks(state: State, rules: DueTicks, job: JobState, wall_us: int) -> Skip:

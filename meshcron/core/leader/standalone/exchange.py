@@ -150,7 +150,7 @@ class Exchange:
             self._shared.ledger.propose(entries.LocalRuns(cluster_us, sender, message.wall_us, items), turn)
 
     def _record_stopped(self, member: Member, stopped: Iterable[tuple[int, int, str]], turn: Turn) -> None:
-        """Record the jobs that a machine has stopped after crashes. It repeats them for as long as that lasts."""
+        """Record the jobs that a machine has stopped after an error. It repeats them for as long as that lasts."""
         state, ledger = self._state, self._shared.ledger
         if state.protocol < Change.SUSPENSIONS or not ledger.can_propose(turn.now.boot_us):
             return
@@ -158,7 +158,8 @@ class Exchange:
         for uid, revision, cause in islice(stopped, DEFINITIONS_PER_MESSAGE):
             job = state.jobs.get(uid) if state.holders.get(uid, member.number) else None
             stored = state.health.suspensions.get(uid)
-            if job and job.revision == revision and (stored is None or stored.kind == "suspended"):
+            is_current = job and job.revision == revision and not job.job.disabled
+            if is_current and (stored is None or stored.kind == "suspended"):
                 line = " ".join(cause[:ERROR_CHARS_MAX].split())
                 ledger.propose(entries.JobSuspended(cluster_us, uid, revision, "stopped", member.name, line), turn)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.domain.commands import PutJob
+from meshcron.domain.notices import SUSPENDED
 from meshcron.formats.protocol import UNASKED
 from tests.faults.injection import MARKED
 from tests.unit.core.disk import second
@@ -19,6 +20,9 @@ DISPATCH = "core/runner/specs.py:spec_of"
 
 EVERY_10_S = "*/10 * * * * *"
 NEVER = "@manually"
+
+ALERT = ("missed", MARKED, SUSPENDED)
+RECOVERY = ("recovery", MARKED, "success")
 
 
 def started(unasked: int = UNASKED) -> Lab:
@@ -40,3 +44,12 @@ def run_until(lab: Lab, end_second: int) -> None:
 def edit(lab: Lab, **fields) -> None:
     response = lab.ask(PutJob(replace(lab.view(MARKED).job, **fields)))
     assert not isinstance(response, Exception), response
+
+
+def suspension(lab: Lab):
+    found = lab.agent.state.health.suspensions.get(lab.view(MARKED).uid)
+    return found and (found.kind, found.machine, found.cause)
+
+
+def notices(lab: Lab) -> list[tuple[str, str, str]]:
+    return [(notice.event, notice.job, notice.status) for _, message in lab.notified for notice in message.notices]

@@ -10,41 +10,31 @@ from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.commands import DeleteJob, PutJob, PutResource, RunJob, SetPaused
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import SUSPENDED
 from meshcron.domain.reasons import WAS_SUSPENDED
 from meshcron.formats.protocol import UNASKED, Change
 from meshcron.runtime.crash_causes import explain_crash
 from tests.faults.injection import CAUSE, MARKED, failing
 from tests.unit.core.lab import Lab
 from tests.unit.core.leader.error_lab import (
+    ALERT,
     DISPATCH,
     EVERY_10_S,
     NEVER,
     OVERDUE,
+    RECOVERY,
     SCHEDULE,
     WAITING,
     edit,
+    notices,
     run_until,
     started,
+    suspension,
 )
 
 
 @pytest.fixture
 def lab() -> Lab:
     return started()
-
-
-def suspension(lab: Lab):
-    found = lab.agent.state.health.suspensions.get(lab.view(MARKED).uid)
-    return found and (found.kind, found.machine, found.cause)
-
-
-def notices(lab: Lab) -> list[tuple[str, str, str]]:
-    return [(notice.event, notice.job, notice.status) for _, message in lab.notified for notice in message.notices]
-
-
-ALERT = ("missed", MARKED, SUSPENDED)
-RECOVERY = ("recovery", MARKED, "success")
 
 
 def test_without_containment_the_error_is_raised():
