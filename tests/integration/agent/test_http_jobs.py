@@ -64,7 +64,7 @@ def test_the_http_job_example_in_the_manual_works(agent, site, tmp_path, sent_by
         ("/302?file:///nothing", {}, "failed", "unknown url type: file"),
         ("/", {"expectBody": "fine"}, "failed", "does not contain 'fine'"),
         ("/short", {}, "failed", "ended 5 bytes early"),
-        ("/hang", {"timeout": "1"}, "timeout", ""),
+        ("/hang", {"timeout": "4"}, "timeout", ""),  # on a busy machine, the request takes over a second to arrive
     ],
 )
 def test_the_last_output_line_of_an_http_job_explains_its_result(agent, site, path, config, status, message):
