@@ -190,7 +190,8 @@ def test_the_client_gets_no_sigterm_at_a_stop_and_relays_the_result(play, client
     """The client is in a process group of its own. In a job on the host, such a descendant would get SIGTERM."""
     monkeypatch.setattr(detached, "FORWARD_US", 0)
     client("wait $command; code=$?; echo relayed; exit $code")
-    script = "trap 'sleep 0.5; exit 4' TERM; echo $$ >ready; sleep 600 & wait"
+    # In a container, the processes get the signal one by one. The shell must not end if `sleep` gets it first.
+    script = "trap 'sleep 0.5; exit 4' TERM; echo $$ >ready; while :; do sleep 0.2 & wait; done"
 
     async def scenario(stage):
         started = await stage.started(script, container="db")
