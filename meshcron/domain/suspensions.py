@@ -58,11 +58,6 @@ def keeps_definition(old: Job, new: Job) -> bool:
     return replace(new, metadata=old.metadata, paused_until=old.paused_until, paused_by=old.paused_by) == old
 
 
-def needs_no_schedule(old: Job, new: Job) -> bool:
-    """Whether an edit keeps the definition of a job, or only disables it. This must work without its time zone."""
-    return keeps_definition(replace(old, disabled=True) if new.disabled else old, new)
-
-
 def suspension_note(job: Job, suspension: Suspension) -> str:
     """Describe a suspension in a few words, for a table."""
     if suspension.kind == "disabled":

@@ -18,14 +18,13 @@ from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
-from meshcron.core.schedule.missing_zones import zone_problem
+from meshcron.core.schedule.missing_zones import is_saved_without_schedule, zone_problem
 from meshcron.core.schedule.quiet import excluded
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Instant, Job
 from meshcron.domain.notices import Message, Notice
-from meshcron.domain.suspensions import needs_no_schedule
 from meshcron.errors import InvalidRequest
 from meshcron.formats.protocol import Change
 from meshcron.runtime.calendars.reader import CalendarReader
@@ -53,7 +52,7 @@ class Schedules:
         """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
         job, now = command.job, self._now()
         old = self._agent.state.job_view(job.name)
-        if old and needs_no_schedule(old.job, job) and zone_problem(job):
+        if old and is_saved_without_schedule(old.job, job):
             return
         schedule = grammar.parse(
             job.schedule,

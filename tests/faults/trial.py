@@ -53,7 +53,7 @@ class Outcome(NamedTuple):
     others_run: bool
     failed_paths: list[str]
     health: dict[str, Any] | None
-    """Of the marked job; None if it cannot be read."""
+    """The health of the marked job; None if it cannot be read."""
     is_notified: bool
     doubled_runs: int
     is_deleted: bool

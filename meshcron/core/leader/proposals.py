@@ -30,13 +30,12 @@ from meshcron.core.one_shots import has_already_run, has_new_time
 from meshcron.core.parent_order import moved_boundaries
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
-from meshcron.core.schedule.missing_zones import zone_problem
+from meshcron.core.schedule.missing_zones import is_saved_without_schedule
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
 from meshcron.domain.run_variables import as_of_us, logical_in
-from meshcron.domain.suspensions import needs_no_schedule
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.backfills import is_backfill_time
@@ -217,7 +216,7 @@ class Proposals:
         check_edit(self._state, job, old, lambda node_id: self._availability.is_heard(node_id, now))
         if old is None or old.job.notify != job.notify:
             self._check_receivers(job)
-        if old and needs_no_schedule(old.job, job) and zone_problem(job):
+        if old and is_saved_without_schedule(old.job, job):
             return put_without_schedule(self._state, self._scheduler.rules, old, job, wall_us, call)
         schedule = grammar.parse(
             job.schedule,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.domain.model import Job
-from meshcron.domain.suspensions import zone_cause
+from meshcron.domain.suspensions import keeps_definition, zone_cause
 from meshcron.errors import InvalidSchedule
 
 
@@ -23,3 +25,8 @@ def zone_problem(job: Job) -> str:
     except InvalidSchedule as error:
         return zone_cause(error.why)
     return ""
+
+
+def is_saved_without_schedule(old: Job, new: Job) -> bool:
+    """Whether an edit only disables, pauses or acknowledges a job whose time zone this machine cannot read."""
+    return keeps_definition(replace(old, disabled=True) if new.disabled else old, new) and bool(zone_problem(new))

@@ -1,4 +1,4 @@
-"""Closes the schedule of a suspended job's old definition, before an edit replaces it."""
+"""Builds the entries for an edit of a suspended job, whose old schedule the leader may be unable to evaluate."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def settle_suspended(state: State, rules: DueTicks, job: JobState, wall_us: int)
 
     An edit of any other job waits until the scheduler has decided its due ticks, and has followed a step of the clock.
     """
-    if job.epoch != state.epoch and job.cursor_wall_us > wall_us:
+    if _needs_reseat(state, job, wall_us):
         # If the edit is refused, the scheduler finds the next tick at the cursor, and computes it again.
         reseat = Reseat(((job.uid, job.revision, state.epoch, wall_us, wall_us),))
         return [reseat], replace(job, cursor_wall_us=wall_us)
@@ -38,7 +38,7 @@ def put_without_schedule(
 
     Unless the job is disabled, its due times stay undecided, so they can still catch up.
     """
-    needs_reseat = old.epoch != state.epoch and old.cursor_wall_us > wall_us
+    needs_reseat = _needs_reseat(state, old, wall_us)
     preceding, settled = settle_suspended(state, rules, old, wall_us) if job.disabled or needs_reseat else ([], old)
     next_wall_us = wall_us if needs_reseat else old.next_wall_us
     put = JobPut(
@@ -51,6 +51,11 @@ def put_without_schedule(
         call=call,
     )
     return [*preceding, put]
+
+
+def _needs_reseat(state: State, job: JobState, wall_us: int) -> bool:
+    """Whether the clock was set back behind the job's cursor while the job was suspended."""
+    return job.epoch != state.epoch and job.cursor_wall_us > wall_us
 
 
 def _skip_due_ticks(state: State, rules: DueTicks, job: JobState, wall_us: int) -> Skip:
