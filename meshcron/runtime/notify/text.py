@@ -32,6 +32,7 @@ from meshcron.domain.notices import (
 )
 from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, and_more, reason_of, reworded
 from meshcron.domain.results import warning_words
+from meshcron.domain.suspensions import is_zone_cause
 from meshcron.text.durations import short
 
 HEADLINES: Mapping[EventType, str] = MappingProxyType(
@@ -358,8 +359,9 @@ def _suspension_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     if last := _last_success(notice, zone):
         yield last
     yield "Jobs that do not depend on it still run. This notification is not repeated."
-    yield "If the error names no remedy, check the job's time zone, schedule and calendars, and its last change."
-    yield "The log of that machine has the traceback. Please report it."
+    if not is_zone_cause(notice.reason):  # that is no bug, and the cause has its remedy
+        yield "If the error names no remedy, check the job's time zone, schedule and calendars, and its last change."
+        yield "The log of that machine has the traceback. Please report it."
 
 
 def _description(notice: Notice, *, is_alone: bool) -> Iterator[str]:

@@ -86,6 +86,7 @@ def test_a_zone_that_raises_and_a_missing_zone_stop_only_their_job(tmp_path: Pat
 
                 mail = wait_for(lambda error=error: mail_about(error), "the mail with the cause", FORM_SECONDS)
                 assert "report cannot run" in mail["Subject"]
+                assert "Please report" not in mail.get_content()
                 for agent in cluster.agents:
                     wait_for(lambda agent=agent: "is suspended" in health_on(agent)["reason"], "the suspension")
                     health = health_on(agent)
