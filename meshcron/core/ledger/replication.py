@@ -34,7 +34,11 @@ APPEND_BYTES = 300 * 1024
 """The maximum size of the entries in one Append. With entries of at most 256 KiB, the message stays under 512 KiB."""
 
 IN_FLIGHT_MAX = 16
-"""The maximum number of unacknowledged Appends per follower: enough to saturate a LAN while the follower syncs."""
+"""The maximum number of unacknowledged Appends per follower: enough to saturate a LAN while the follower syncs.
+
+Only a response frees a place. So a silent follower then gets only probes (empty Appends), however fast the log grows.
+More messages would fill the receive queue of a stopped agent, and libzmq can then abort it (net/DESIGN.md).
+"""
 
 # A silent follower passes three thresholds. They differ because each one decides something else.
 
@@ -44,8 +48,8 @@ count. In a LAN, shorter stalls can raise the election timeout to 2 s, which is 
 ordered ahead."""
 
 OFFLINE_BEATS = 3
-"""A follower counts as offline after this many of its Append intervals without a response. Its in-flight list is then
-cleared, and a sole voter stops waiting for its copy."""
+"""A follower counts as offline after this many of its Append intervals without a response. No snapshot is then
+created for it, and a sole voter stops waiting for its copy."""
 
 
 def dormant_after_us(timing: Timing) -> int:
@@ -275,9 +279,9 @@ class Replication:
                     one.beat_boot_us = now_us
                     turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=one.forgotten_index)))
                 continue
-            if one.in_flight and self._is_offline(node_id, one, now_us):
-                # `next_index` keeps advancing; when the follower returns, its response says where to resume
-                one.in_flight = []
+            if one.in_flight and self._is_offline(node_id, one, now_us) and self._lacks_log(one):
+                # It could not receive a snapshot. When it returns, its response to a probe says where to resume.
+                one.next_index = end_index + 1
             if not one.snapshot and self._lacks_log(one):
                 one.snapshot, one.in_flight = True, []
                 turn.at_once(SendSnapshot(node_id, raft.term))

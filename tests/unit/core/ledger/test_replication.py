@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron.core.effects import Alarm, Send
+from meshcron.core.effects import Alarm, Send, SendSnapshot
 from meshcron.core.ledger.election_timeout import idle_timeout_for
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
@@ -27,6 +27,7 @@ from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver, VoteReply
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
+from meshcron.net.transport import MESH_MESSAGES_MAX
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
 from tests.unit.core.lab import Lab
@@ -475,18 +476,58 @@ def test_leadership_is_transferred_only_once_the_successor_has_the_whole_log() -
     assert late.close(0)[1] == []
 
 
-def test_the_leader_assumes_that_an_offline_follower_needs_only_the_newest_entries() -> None:
-    """While a follower is offline, the leader keeps advancing the index of the next entry to send to it. Otherwise, the
-    leader would create a snapshot for a follower that cannot receive it."""
-    leader, _ = leading_voter()
-    now_us = SECOND_US
-    for _ in range(3 * IN_FLIGHT_MAX):
-        now_us += LAN.append_us
+def commit_while_silent(leader: Replication, entries_per_second: int, seconds: int) -> list[Append]:
+    """Commit entries from second 1 on, and return the Append messages for follower b, which does not respond."""
+    appends: list[Append] = []
+    for now_us in range(SECOND_US, (1 + seconds) * SECOND_US, SECOND_US // entries_per_second):
+        leader._raft.commit_index = leader._raft.log.last_index
         grow(leader)
-        sent(leader, now_us)
-    found = leader.progress("b")
-    assert found is not None
-    assert found.next_index == leader._raft.log.last_index + 1
+        appends += sent(leader, now_us)
+    return appends
+
+
+@pytest.mark.parametrize("voters", ["abc", "ac", "a"])
+@pytest.mark.parametrize("entries_per_second", [50, 500])
+def test_a_silent_follower_gets_one_window_of_entries_and_then_only_probes(
+    voters: str, entries_per_second: int
+) -> None:
+    """libzmq can abort a stopped agent whose receive queue is full. So everything that is sent until the connection
+    times out must fit, with room for other messages. In a large cluster, that takes up to 8.5 s."""
+    leader, _ = leading_voter()
+    leader._raft.rosters = [(0, frozenset(voters))]
+    appends = commit_while_silent(leader, entries_per_second, seconds=9)
+    assert len([append for append in appends if append.heads]) == IN_FLIGHT_MAX
+    assert len(appends) <= MESH_MESSAGES_MAX // 2
+    assert appends[-1].sent_boot_us >= 10 * SECOND_US - LAN.beat_us
+
+
+@pytest.mark.parametrize("received", [0, 5, IN_FLIGHT_MAX])
+def test_a_follower_that_responds_to_a_probe_gets_exactly_the_entries_that_it_lacks(received: int) -> None:
+    """Before its silence, the follower has received none, some or all of the Append messages in flight."""
+    leader, _ = leading_voter()
+    probe = commit_while_silent(leader, 50, seconds=5)[-1]
+    last = 5 + received
+    response = ack(ok=last == probe.prev_index, match=last, sent_us=probe.sent_boot_us, last=last)
+    leader.appended("b", response, Turn(Instant(6 * SECOND_US, 0)))
+    indexes = [head.index for append in sent(leader, 6 * SECOND_US) for head in append.heads]
+    assert indexes == list(range(last + 1, leader._raft.log.last_index + 1))
+
+
+def test_the_leader_creates_a_snapshot_for_an_offline_follower_only_when_it_responds() -> None:
+    """The entries that the follower lacks are compacted during its silence."""
+    leader, _ = leading_voter()
+    commit_while_silent(leader, 50, seconds=5)
+    leader._raft.log.cut_through(100)
+
+    def effects_for_follower(at_us: int) -> list[object]:
+        turn = Turn(Instant(at_us, 0))
+        leader.send(turn, 0)
+        return [effect for effect in turn.close(0)[1] if isinstance(effect, Send | SendSnapshot) and effect.to == "b"]
+
+    (probe,) = effects_for_follower(7 * SECOND_US)
+    assert isinstance(probe, Send)
+    leader.appended("b", ack(ok=False, match=5, sent_us=7 * SECOND_US, last=5), Turn(Instant(7 * SECOND_US, 0)))
+    assert effects_for_follower(7 * SECOND_US) == [SendSnapshot("b", 1)]
 
 
 def test_the_leader_resends_entries_whose_append_message_was_lost() -> None:
