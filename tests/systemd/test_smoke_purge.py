@@ -1,4 +1,4 @@
-"""`apt purge` of a package that has only our postrm. CI runs it; test_debian_package.py has the whole package."""
+"""apt's purge and clean-up, with a package that has only our postrm. test_debian_package.py has the whole package."""
 
 import re
 
@@ -8,17 +8,30 @@ from tests.systemd.layers import CHECKOUT
 
 pytestmark = pytest.mark.systemd
 
-CONTROL = "Package: meshcron\nVersion: 1\nArchitecture: all\nMaintainer: nobody\nDescription: a test\n"
-INSTALL = "dpkg --install package.deb"
+CONTROL = "Package: {}\nVersion: 1\nArchitecture: all\nMaintainer: nobody\nDescription: a test\n"
+INSTALL = "dpkg --install meshcron.deb"
 PURGE = f"{INSTALL} && apt-get --yes purge '?obsolete ?name(meshcron)'"
 FILL = "for place in /var/lib /etc; do mkdir -p $place/meshcron && echo {} >$place/meshcron/file; done"
+
+ADD_REPOSITORY = """set -e
+mkdir /srv/repository
+sed 's/^Status: .*/Filename: absent.deb/' /var/lib/dpkg/status >/srv/repository/Packages
+echo 'deb [trusted=yes] file:/srv/repository ./' >/etc/apt/sources.list
+apt-get update
+"""
+"""Lists the packages that are installed so far. Without a repository, every package of the machine is obsolete."""
+
+
+def build_package(machine, name, depends=""):
+    control = CONTROL.format(name) + (f"Depends: {depends}\n" if depends else "")
+    machine.run(f"mkdir -p {name}/DEBIAN && cat >{name}/DEBIAN/control && dpkg-deb --build {name}", stdin=control)
 
 
 @pytest.fixture
 def machine(machines):
     machine = machines.add()
-    machine.run("install -Dt package/DEBIAN /src/conf/debian/postrm && cat >package/DEBIAN/control", stdin=CONTROL)
-    machine.run("dpkg-deb --build package")
+    machine.run("install -Dt meshcron/DEBIAN /src/conf/debian/postrm")
+    build_package(machine, "meshcron")
     return machine
 
 
@@ -36,11 +49,26 @@ def test_a_purge_renames_both_directories_and_prints_how_to_restore_or_delete_th
         machine.run(command)
     assert files(machine) == ["/etc/meshcron/file:first", "/var/lib/meshcron/file:first"]
 
-    [pattern] = re.findall(r"apt purge ('.*')", (CHECKOUT / "docs/upgrading.md").read_text())
-    machine.run(INSTALL)
-    assert "meshcron" in machine.run("apt list '?obsolete'")
-    selected = machine.run(f"apt list {pattern}")
-    assert ("meshcron" in selected, "curl" in selected) == (False, True)  # this machine has no repository at all
+
+def packages(machine):
+    """The packages that are installed, or have left their configuration files."""
+    return set(machine.run("dpkg-query --show --showformat '${Package}\\n'").split())
+
+
+def test_the_manuals_clean_up_keeps_the_package_and_its_obsolete_python(machine):
+    """After an upgrade of the distribution, the old Python and its library are in no repository either."""
+    machine.run(ADD_REPOSITORY)
+    obsolete = {"meshcron": "old-python", "old-python": "old-library", "old-library": "", "old-tool": "old-library"}
+    for name, depends in obsolete.items():
+        build_package(machine, name, depends)
+    machine.run("dpkg --install *.deb && echo 'APT::Get::Assume-Yes true;' >/etc/apt/apt.conf.d/assume-yes")
+    machine.run(FILL.format("kept"))
+    before = packages(machine)
+
+    section = (CHECKOUT / "docs/upgrading.md").read_text().partition("### Keep the Debian package in a clean-up")[2]
+    machine.run("set -e\n" + section.split("```")[1].removeprefix("bash"))
+    assert before - packages(machine) == {"old-tool"}
+    assert files(machine) == ["/etc/meshcron/file:kept", "/var/lib/meshcron/file:kept"]
 
 
 def test_a_purge_leaves_a_mount_point_the_target_of_a_link_and_another_installation(machine):
