@@ -5,8 +5,10 @@ core/leader/CONTAINMENT.md has the rules.
 
 from __future__ import annotations
 
+import hashlib
 from typing import Literal
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -38,6 +40,8 @@ class Suspect(Struct, frozen=True, kw_only=True):
     name: str
     uid: int
     revision: int
+    fingerprint: str
+    """The job's `definition_fingerprint`. Unlike the revision, it survives a pause and an acknowledgment."""
     cause: str
     is_local: bool = False
     """True if the agent was acting as the machine of a standalone job."""
@@ -55,7 +59,16 @@ def is_zone_cause(cause: str) -> bool:
 
 def keeps_definition(old: Job, new: Job) -> bool:
     """Whether an edit at most pauses a job or changes its metadata, as an acknowledgment does. It repairs nothing."""
-    return replace(new, metadata=old.metadata, paused_until=old.paused_until, paused_by=old.paused_by) == old
+    return _definition(old) == _definition(new)
+
+
+def definition_fingerprint(job: Job) -> str:
+    """Return a hash that is equal for two jobs if `keeps_definition` holds for them. It reveals no command."""
+    return hashlib.sha256(msgspec.json.encode(_definition(job), order="deterministic")).hexdigest()[:32]
+
+
+def _definition(job: Job) -> Job:
+    return replace(job, metadata=None, paused_until=0, paused_by="")
 
 
 def suspension_note(job: Job, suspension: Suspension) -> str:

@@ -12,7 +12,7 @@ from meshcron.core.agent import Agent
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.standalone.holds import Hold
 from meshcron.domain.model import Job
-from meshcron.domain.suspensions import Suspect
+from meshcron.domain.suspensions import Suspect, definition_fingerprint
 from meshcron.errors import error_words
 from meshcron.formats.messages import Definition
 
@@ -54,9 +54,14 @@ def _find_suspect(error: Exception, agent: Agent) -> Suspect | None:
     is_in_local_module = any(frame.f_globals.get("__name__") in LOCAL_MODULES for frame in frames)
     for name, argument in _arguments(frames):
         if job := _job_of(name, argument, agent):
-            is_local = is_in_local_module and job.job.standalone
-            cause = error_words(error)
-            return Suspect(name=job.job.name, uid=job.uid, revision=job.revision, cause=cause, is_local=is_local)
+            return Suspect(
+                name=job.job.name,
+                uid=job.uid,
+                revision=job.revision,
+                fingerprint=definition_fingerprint(job.job),
+                cause=error_words(error),
+                is_local=is_in_local_module and job.job.standalone,
+            )
     return None
 
 

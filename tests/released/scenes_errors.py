@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.suspensions import Suspect
+from meshcron.domain.suspensions import Suspect, definition_fingerprint
 from meshcron.formats import entries
 from tests.faults.injection import CAUSE, MARKED, failing
 from tests.unit.core.desk import Desk
@@ -35,7 +35,14 @@ def crashed_jobs():
     ordinary = lab.put("ordinary", EVERY_10_S).view
     local = lab.put("local", EVERY_10_S, standalone=True, tags={"role": "web"}).view
     lab.suspects = tuple(
-        Suspect(name=view.job.name, uid=view.uid, revision=view.revision, cause=CAUSE, is_local=view is local)
+        Suspect(
+            name=view.job.name,
+            uid=view.uid,
+            revision=view.revision,
+            fingerprint=definition_fingerprint(view.job),
+            cause=CAUSE,
+            is_local=view is local,
+        )
         for view in (ordinary, local)
     )
     lab.crash()

@@ -18,6 +18,7 @@ from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.domain.results import warning_words
 from meshcron.domain.standalone import LastResult, LocalJob, PauseLocally
+from meshcron.domain.suspensions import definition_fingerprint
 from meshcron.errors import InvalidSchedule, NotFound
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Definition, Listed, LocalReports, Order, Report, ReportAck, ResultItem, Standing
@@ -55,6 +56,8 @@ class Standalone:
         """The fence and the serial number of the newest list."""
         self._unreadable: set[int] = set()
         """The revisions whose schedule this machine cannot evaluate."""
+        self._suspects = [suspect for suspect in settings.suspects if suspect.is_local]
+        """The jobs that have crashed this agent twice, until they are edited or leave this machine."""
         self._ran: dict[str, int] = {}
         """The last tick of each job that has left, by name, until the machine has all new definitions."""
         self._wall_us = 0
@@ -91,11 +94,18 @@ class Standalone:
         return True
 
     def _crash_cause(self, definition: Definition) -> str:
-        """Return the error with which a revision of a job has crashed this agent twice; "" if it has not."""
-        for suspect in self._settings.suspects:
-            if suspect.is_local and (suspect.uid, suspect.revision) == (definition.uid, definition.revision):
+        """Return the error with which this definition of a job has crashed the agent twice; "" if it has not."""
+        for suspect in self._suspects:
+            if suspect.uid == definition.uid and suspect.fingerprint == definition_fingerprint(definition.job):
                 return suspect.cause
         return ""
+
+    def _forget_edited_suspects(self, message: Standing) -> None:
+        """An edit gives a job another chance even if it is undone, as when the job is disabled and enabled."""
+        if self._suspects:
+            staying = {listed.uid for listed in message.listed if not listed.is_leaving}
+            edited = {given.uid for given in message.definitions if not self._crash_cause(given)}
+            self._suspects = [suspect for suspect in self._suspects if suspect.uid in staying - edited]
 
     # Time
 
@@ -150,6 +160,7 @@ class Standalone:
         marks = (hold.mark for hold in self.holds.values())
         self._drop([self.holds[mark.uid] for mark in marks if (mark.uid, mark.cluster, mark.grant) not in grants], turn)
 
+        self._forget_edited_suspects(message)
         causes = ((given, self._crash_cause(given) or zone_problem(given.job)) for given in message.definitions)
         if stopped := tuple((given.uid, given.revision, cause) for given, cause in causes if cause):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, stopped=stopped)))

@@ -54,7 +54,7 @@ def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) ->
 
 # The jobs on which the agent has stopped
 
-BACKUP = Suspect(name="backup", uid=7, revision=9, cause="OverflowError: date value out of range")
+BACKUP = Suspect(name="backup", uid=7, revision=9, fingerprint="c0ffee", cause="OverflowError: date value out of range")
 
 
 def after_crashes(directory: Path, *suspects: Suspect) -> Crashes:

@@ -14,7 +14,7 @@ from meshcron.domain.reasons import WAS_SUSPENDED
 from meshcron.formats.protocol import UNASKED, Change
 from meshcron.runtime.crash_causes import explain_crash
 from tests.faults.injection import CAUSE, MARKED, failing
-from tests.unit.core.lab import Lab
+from tests.unit.core.lab import Lab, second
 from tests.unit.core.leader.error_lab import (
     ALERT,
     DISPATCH,
@@ -244,6 +244,9 @@ def test_a_cluster_with_an_older_agent_reports_the_job_as_overdue_until_it_can_s
 
 # Crashes
 
+LOCAL_START = "core/schedule/job_schedule.py:logical_text"
+"""A function with which a machine starts a standalone job."""
+
 
 def crash_of(lab: Lab, seconds: float):
     """Run until an exception would stop the agent, and return what the daemon makes of it."""
@@ -288,12 +291,17 @@ def test_a_crash_that_concerns_no_job_blames_none(lab, monkeypatch):
     assert (crash.message, crash.suspect) == (f"internal error: {CAUSE}; the agent exits, jobs keep running", None)
 
 
-def test_a_machine_stops_and_reports_a_standalone_job_that_has_crashed_it(lab):
+def stop_standalone_job(lab: Lab) -> None:
+    """Let a standalone job crash its machine, which restarts and stops it."""
     lab.put(MARKED, EVERY_10_S, standalone=True, tags={"role": "web"})
-    with failing("core/schedule/job_schedule.py:logical_text"):
+    with failing(LOCAL_START):
         lab.suspects = (crash_of(lab, 10).suspect,)
         lab.crash()
         run_until(lab, 45)
+
+
+def test_a_machine_stops_and_reports_a_standalone_job_that_has_crashed_it(lab):
+    stop_standalone_job(lab)
     assert (lab.view(MARKED).job.disabled, suspension(lab)) == (False, ("stopped", "one", CAUSE))
     assert (lab.launches, notices(lab)) == ({}, [ALERT])
 
@@ -303,13 +311,48 @@ def test_a_machine_stops_and_reports_a_standalone_job_that_has_crashed_it(lab):
     assert (suspension(lab), notices(lab)) == (None, [ALERT, RECOVERY])
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [{"metadata": {SEEN: "{}"}}, {"paused_until": second(55), "paused_by": "ann"}],
+    ids=["an acknowledgment", "a pause"],
+)
+def test_a_stopped_standalone_job_stays_stopped_after_an_edit_that_repairs_nothing(lab, fields):
+    stop_standalone_job(lab)
+    with failing(LOCAL_START):
+        edit(lab, **fields)
+        run_until(lab, 75)
+        lab.crash()
+        run_until(lab, 105)
+    assert (suspension(lab), lab.launches, notices(lab)) == (("stopped", "one", CAUSE), {}, [ALERT])
+
+
+@pytest.mark.parametrize(
+    "edits",
+    [
+        [{"command": "repaired"}],
+        [{"metadata": {SEEN: "{}"}}, {"command": "repaired"}],
+        [{"disabled": True}, {"disabled": False}],
+        [{"tags": {"role": "db"}}, {"tags": {"role": "web"}}],
+    ],
+    ids=["another command", "after an acknowledgment", "disabled and enabled", "moved away and back"],
+)
+def test_a_stopped_standalone_job_starts_after_an_edit(lab, edits):
+    stop_standalone_job(lab)
+    for fields in edits:
+        edit(lab, **fields)
+        lab.advance(2)
+    run_until(lab, 125)
+    assert (suspension(lab), lab.records(MARKED)[-1]) == (None, (120, "success", ""))
+    assert notices(lab) == [ALERT, RECOVERY]
+
+
 def test_a_standalone_job_that_fails_on_the_leader_and_on_its_machine_is_shown_as_stopped(lab):
     """The leader's own record would say that the job may still start."""
     lab.put(MARKED, EVERY_10_S, standalone=True, tags={"role": "web"})
     with failing("core/leader/standalone/watch.py:StandaloneWatch._tick"):
         run_until(lab, 15)
         assert (suspension(lab), lab.records(MARKED)) == (("suspended", "one", CAUSE), [(10, "success", "")])
-        with failing("core/schedule/job_schedule.py:logical_text"):
+        with failing(LOCAL_START):
             lab.suspects = (crash_of(lab, 10).suspect,)
             lab.crash()
             run_until(lab, 100)
