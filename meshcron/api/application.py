@@ -43,9 +43,9 @@ from meshcron.api.runs.pings import UNAVAILABLE
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, OutcomeUnknown, TooLarge
-from meshcron.formats.api_constants import without_ping_secret
+from meshcron.formats.api_constants import CONSISTENT, without_ping_secret
 from meshcron.service.admin.resources import KINDS
-from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
+from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse, Forwarder
 from meshcron.service.schema.bodies import printable
 from meshcron.service.schema.views import encode
 
@@ -114,7 +114,29 @@ class RequestGuard(HTTPMessageDelegate):
         handler = found.handler if found else NoSuchPathHandler
         if handler.TAKES_PINGS:
             self._ping, self._bytes_max = PingBody(headers), PING_BYTES_MAX
-        auth_result = self._admit(request, handler)
+        if CONSISTENT in headers and handler.is_consistent_read(request):
+            # A worker passes the header on, and `RequestServer` has obeyed that of a forwarded request.
+            forwarder = self._api.context.forwarder
+            if forwarder and forwarder.can_authenticate() and not isinstance(self._connection, LocalConnection):
+                return self._catch_up_and_route(forwarder, found, handler)
+        return self._route(found, handler, self._admit(request, handler))
+
+    async def _catch_up_and_route(self, forwarder: Forwarder, found: RouteMatch | None, handler: type[Handler]) -> None:
+        """Catches up before it checks the caller, because a new or revoked token is a write too."""
+        try:
+            await forwarder.catch_up()
+        except MeshcronError as error:
+            auth_result = AuthResult(error=error)
+        else:
+            auth_result = self._admit(self._request, handler)
+        if rejecting := self._route(found, handler, auth_result):
+            await rejecting
+
+    def _route(
+        self, found: RouteMatch | None, handler: type[Handler], auth_result: AuthResult
+    ) -> Awaitable[None] | None:
+        """Rejects the request at once, or prepares its handler."""
+        request, headers = self._request, self._headers
         # Only the content of a body counts. With a form type, Tornado would reject other content.
         if "Content-Type" in headers:
             del headers["Content-Type"]

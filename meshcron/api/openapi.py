@@ -11,9 +11,11 @@ from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
+from msgspec.structs import replace
 
+from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import JSON, TEXT, Listing, Operation, Section
-from meshcron.api.base.parameters import Parameter
+from meshcron.api.base.parameters import CONSISTENT_READ, STALE_READ, Parameter
 from meshcron.api.base.router import Router
 from meshcron.service.schema.json_types import ErrorJson
 from meshcron.text.times import NEVER
@@ -44,7 +46,8 @@ def document(router: Router, version: str) -> Json:
     paths: Json = {}
     for path, handler in router.routes:
         for method, operation in handler.OPERATIONS.items():
-            paths.setdefault(path, {})[method.lower()] = builder.operation(method, path, operation)
+            complete = replace(operation, parameters=(*operation.parameters, *_read_headers(handler, method)))
+            paths.setdefault(path, {})[method.lower()] = builder.operation(method, path, complete)
     errors = {name: {"description": text, "content": builder.content(ErrorJson)} for name, text in ERRORS.values()}
     schemes = {name: {"type": "http", "scheme": name} for name in ("bearer", "basic")}
     return {
@@ -55,6 +58,13 @@ def document(router: Router, version: str) -> Json:
         "paths": paths,
         "components": {"schemas": builder.fill(), "responses": errors, "securitySchemes": schemes},
     }
+
+
+def _read_headers(handler: type[Handler], method: str) -> list[Parameter]:
+    """The headers that say what a read shows. `Handler` implements them for all routes."""
+    if method != "GET" or handler.LOCAL:
+        return []
+    return [CONSISTENT_READ, STALE_READ] if handler.offers_consistency(method) else [STALE_READ]
 
 
 def _response_type(operation: Operation) -> object:

@@ -14,6 +14,12 @@ OFFSET = "X-Meshcron-Offset"
 TAIL_OF = "X-Meshcron-Tail-Of"
 """The response header with the size of the whole output in bytes, if only its stored end is available."""
 
+CONSISTENT = "X-Meshcron-Consistent"
+"""The request header that asks for a read that shows every write that any agent has acknowledged."""
+
+STALE = "X-Meshcron-Stale"
+"""The response header of a replica that has read its own copy while it has no leader."""
+
 HOW_TO_GET_TOKEN = "create a token for all agents with: meshcron token add NAME --role editor"  # noqa: S105 - no secret
 """The remedy for a missing or rejected token. An agent's own token is valid only on that agent."""
 

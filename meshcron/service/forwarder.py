@@ -47,6 +47,12 @@ class Forwarder(Protocol):
     def where(self) -> str:
         """The node id of the agent that accepts writes, "" = this one. Raises NoLeader."""
 
+    def is_stale(self) -> bool:
+        """Whether this agent has no leader, so that its copy may lack writes for an unlimited time."""
+
+    async def catch_up(self) -> None:
+        """Wait until this replica shows every write that was acknowledged before the call. Raises NoLeader."""
+
     async def ask(
         self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
     ) -> ForwardedResponse | None:

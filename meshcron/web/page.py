@@ -20,7 +20,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.domain.commands import RenewDevice
 from meshcron.domain.constants import RANKS, Role
 from meshcron.domain.model import Token
-from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, Unauthenticated
+from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, Unauthenticated
 from meshcron.formats.protocol import Change
 from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse
@@ -306,8 +306,10 @@ class Page(Handler):
         self.show_page("error.html", headline, message=failure.error["message"], hint=failure.error["hint"])
 
     def _relay(self, response: ForwardedResponse) -> None:
-        """Relays another agent's response. JSON means that its version is too old to have this page."""
+        """Relays another agent's response. JSON means that it is unavailable, or too old to have this page."""
         if response.headers.get("Content-Type", "").startswith("application/json"):
+            if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                raise NoLeader("the leader cannot serve this page at the moment; try again")
             raise Forbidden("the leader's version does not have this page. Try: upgrade meshcron on all machines")
         super()._relay(response)
 

@@ -7,7 +7,7 @@ import json
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -160,15 +160,22 @@ class Machine:
         return {(each.name, *each.labels.values()): each.value for one in families for each in one.samples}
 
     def _ask(self, method: str, path: str, body: str | None = None) -> tuple[int, bytes]:
+        response, content = self.request(method, path, body)
+        return response.status, content
+
+    def request(
+        self, method: str, path: str, body: str | None = None, headers: Mapping[str, str] | None = None
+    ) -> tuple[http.client.HTTPResponse, bytes]:
+        """Like `ask`, but with more headers. Returns the response and its raw body."""
         port = urlsplit(json.loads((self.directory / "agent.json").read_text())["url"]).port
         assert port is not None
         token = (self.directory / "local.token").read_text().strip()
         queried = Inside(self._network.namespace(self.name), port)
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json", **(headers or {})}
         try:
             queried.request(method, path, body, headers)
             response = queried.getresponse()
-            return response.status, response.read()
+            return response, response.read()
         finally:
             queried.close()
 

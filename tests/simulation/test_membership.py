@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from typing import Any
 
 import msgspec
 import pytest
@@ -395,7 +396,8 @@ def test_removing_a_voter_keeps_the_majority_when_two_others_are_offline() -> No
 
 def forwarder_of(host: Host) -> MeshForwarder:
     """Return the forwarder that the host's API uses to find the leader."""
-    return MeshForwarder(host.agent, host.node_id, None, str, auth_on=True, index_on_disk=lambda: 0)  # type: ignore[arg-type]
+    unused: Any = None
+    return MeshForwarder(host.agent, host.node_id, unused, str, auth_on=True, index_on_disk=unused, now=unused)
 
 
 REMOVED = (

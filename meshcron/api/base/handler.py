@@ -16,6 +16,7 @@ from urllib.parse import unquote
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 from tornado.http1connection import HTTP1Connection
+from tornado.httputil import HTTPServerRequest
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError, RequestHandler
 
@@ -27,8 +28,8 @@ from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
 from meshcron.api.base.parameters import KEY_CHARS_MAX, SHORT
 from meshcron.containment import Contained
-from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
-from meshcron.formats.api_constants import UNIX_USER, without_ping_secret
+from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, NotLeader, OutcomeUnknown
+from meshcron.formats.api_constants import CONSISTENT, STALE, UNIX_USER, without_ping_secret
 from meshcron.formats.audit import VIA
 from meshcron.pacing import paced
 from meshcron.service.caller import Caller, with_unix_user
@@ -93,6 +94,8 @@ class Handler(RequestHandler):
     """HTTP method -> the required role. Other methods get 405. Derived from `OPERATIONS`; only web pages set it."""
     LOCAL: ClassVar[bool] = False
     """True: the path is about this agent, so its requests are never forwarded."""
+    STREAMS: ClassVar[bool] = False
+    """True: the path delivers events or output as they occur, also without a leader."""
     TAKES_FORMS: ClassVar[bool] = False
     """True for a web page. It accepts HTML forms, and checks their hidden field itself."""
     TAKES_PINGS: ClassVar[bool] = False
@@ -100,6 +103,8 @@ class Handler(RequestHandler):
 
     context: Context
     auth_result: AuthResult
+    _is_stale = False
+    """True: this agent serves a read from its own copy while it has no leader."""
 
     def __init_subclass__(cls) -> None:
         """Collects the operations. An undeclared method that overrides a declared one does not inherit its role."""
@@ -124,6 +129,8 @@ class Handler(RequestHandler):
         """Sets the headers of every response. Tornado calls this again for an error."""
         for name, value in self.application.settings["default_headers"]:
             self._headers[name] = value
+        if self._is_stale:
+            self._headers[STALE] = "true"
 
     def prepare(self) -> Awaitable[None] | None:
         """Checks the caller's role before any method runs. Forwards the request if another agent must handle it."""
@@ -133,21 +140,26 @@ class Handler(RequestHandler):
         if self.auth_result.error is not None:
             raise self.auth_result.error
         is_verified = need == "open" or self.auth_result.is_verified
+        forwarder = self.context.forwarder
         if is_verified:
             self._authorize(need)
             if self.request.method in {"GET", "HEAD"}:
+                if forwarder and not self.LOCAL and forwarder.is_stale():
+                    self._is_stale = True
+                    self.set_header(STALE, "true")
                 return None
         operation = self.OPERATIONS.get(self.request.method or "")
         if operation and self.request.method != "GET" and not self.TAKES_PINGS:
             self.refuse_ignored(operation, self._arguments_in_body(operation))  # here, because the leader may be older
-        forwarder = self.context.forwarder
-        if is_verified and (forwarder is None or self.LOCAL or self.auth_result.via):
+        if is_verified and (forwarder is None or self.LOCAL):
             return None
-        if forwarder is None or self.auth_result.via:
+        if forwarder is None or (self.auth_result.via and not is_verified):
             raise NoLeader(NOT_VERIFIED)
         if self.LOCAL:
             return self.verify_token(forwarder)
         to = forwarder.where()
+        if to and self.auth_result.via:  # a former leader's old data could say "unchanged" or "no such job"
+            raise NotLeader("this agent is not the leader")
         if not to and not is_verified:
             raise NoLeader(NOT_VERIFIED)  # this agent became leader after the headers arrived
         return self.forward_to(forwarder, to, *self.forwarded_request()) if to else None
@@ -216,6 +228,8 @@ class Handler(RequestHandler):
     def _forwarded_headers(self) -> dict[str, str]:
         given, caller = self.request.headers, self.auth_result.caller
         passed = {name: given[name] for name in FORWARDED_HEADERS if name in given}
+        if CONSISTENT in given and self.is_consistent_read(self.request):
+            passed[CONSISTENT] = "true"
         if self.session:  # older agents know only this name
             passed["Cookie"] = f"{self.context.authenticator.tickets.cookie}={self.session}"
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
@@ -287,6 +301,17 @@ class Handler(RequestHandler):
     def need(cls, method: str | None) -> Need | None:
         """The role that a method requires; None if this path does not have the method."""
         return cls.NEEDS.get("GET" if method == "HEAD" else method or "")
+
+    @classmethod
+    def offers_consistency(cls, method: str | None) -> bool:
+        """Whether a method obeys the header CONSISTENT. The others ignore it, so that a proxy can always send it."""
+        return method in {"GET", "HEAD"} and "GET" in cls.NEEDS and not cls.LOCAL and not cls.STREAMS
+
+    @classmethod
+    def is_consistent_read(cls, request: HTTPServerRequest) -> bool:
+        """Whether a request must show every acknowledged write. Both a client and its proxy may send the header."""
+        values = request.headers.get(CONSISTENT, "").lower().replace(",", " ").split()
+        return "true" in values and cls.offers_consistency(request.method)
 
     @property
     def _operation(self) -> Operation | None:

@@ -6,6 +6,7 @@ from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
+from meshcron.formats.api_constants import CONSISTENT, STALE
 from meshcron.service.schema.json_types import Time, about
 
 KEY_CHARS_MAX = 256
@@ -37,6 +38,13 @@ Pairs = Annotated[list[str], about("Each item is KEY=VALUE. All must match.")]
 TAGS = Parameter("tags", Pairs)
 
 SHORT = Parameter("short", Annotated[Literal["true"], about("Respond with lines of text instead of JSON.")])
+
+CONSISTENT_READ = Parameter(
+    CONSISTENT, Annotated[Literal["true"], about("Show every acknowledged write, or respond with 503.")], "header"
+)
+STALE_READ = Parameter(
+    STALE, Annotated[Literal["true"], about("The agent has no leader, so its data may be out of date.")], "response"
+)
 
 IDEMPOTENCY_KEY = Parameter(
     "Idempotency-Key",

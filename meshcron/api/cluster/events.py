@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from tornado.http1connection import HTTP1Connection
 
@@ -24,6 +24,8 @@ UNSENT_BYTES_MAX = 64 * 1024
 
 class EventsHandler(Handler):
     """One subscriber."""
+
+    STREAMS: ClassVar = True
 
     def initialize(self, context: Context, auth_result: AuthResult) -> None:
         super().initialize(context, auth_result)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 from http import HTTPStatus
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import EVENTS, TEXT, Section, operation
@@ -40,6 +40,8 @@ EVENTS_HEADER = "text/event-stream"
 
 
 class OutputHandler(Handler):
+    STREAMS: ClassVar = True
+
     @operation(
         Section.EXECUTIONS,
         "viewer",

@@ -230,12 +230,16 @@ class Replication:
     def _needs_others(self) -> bool:
         return self._raft.voters != {self._raft.node_id}
 
+    def has_lease_expired(self, now_boot_us: int) -> bool:
+        """Whether a majority of the voters may support another candidate by now."""
+        return self._needs_others() and now_boot_us > self._lease_until_us()
+
     def why_step_down(self, turn: Turn) -> str:
         """Return why this leader must step down, or "" if it may continue. Call this before handling any message."""
         raft, now_us = self._raft, turn.now.boot_us
         if raft.role != "leader":
             return ""
-        if self._needs_others() and now_us > self._lease_until_us():
+        if self.has_lease_expired(now_us):
             return LEASE_LOST
         if self.is_disk_stalled(now_us):
             return DISK_STALLED

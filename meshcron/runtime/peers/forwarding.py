@@ -18,9 +18,9 @@ import ujson
 
 from meshcron.core.agent import Agent
 from meshcron.domain import versions
-from meshcron.domain.model import MONITOR, Execution
+from meshcron.domain.model import MONITOR, Execution, Instant
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
-from meshcron.formats.api_constants import without_ping_secret
+from meshcron.formats.api_constants import CONSISTENT, without_ping_secret
 from meshcron.formats.messages import Call
 from meshcron.formats.protocol import JOB_KEYS, PROTOCOL, TOKEN_FIELDS, Change
 from meshcron.runtime.peers.rpc import OUTPUT, READS, RemoteCalls, RpcResponse, unavailable
@@ -48,6 +48,9 @@ A leader is ready once it has committed an entry of its own.
 
 REQUEST_SECONDS = 6.0
 """Timeout for serving a forwarded request: slightly longer than the API itself waits for a commit."""
+
+INDEX_PATH = "/health"
+"""A replica requests this path to learn the leader's log index. It needs no token, and every version has it."""
 
 _JOB_KEYS = JOB_KEYS | {"new_name": Change.RENAMES}
 _PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), Change.PAUSE_DETAILS)
@@ -111,6 +114,7 @@ class MeshForwarder:
         *,
         auth_on: bool,
         index_on_disk: Callable[[], int],
+        now: Callable[[], Instant],
     ) -> None:
         """`own_token` returns this agent's local API token. If authentication is off, forwarded requests have it.
 
@@ -118,6 +122,7 @@ class MeshForwarder:
         """
         self._agent = agent
         self._index_on_disk = index_on_disk
+        self._now = now
         self._node_id = node_id
         self._calls = calls
         self._own_token = own_token
@@ -142,6 +147,31 @@ class MeshForwarder:
             raise NoLeader("no leader at the moment; try again")
         return leader
 
+    def is_stale(self) -> bool:
+        """Whether this agent has no leader. The only voter has every write, even before it has elected itself."""
+        return not self._agent.leader and not self._agent.stands_alone
+
+    async def catch_up(self) -> None:
+        """Wait until this replica shows every write that any agent had acknowledged before the call.
+
+        This is Raft's ReadIndex: the leader names its log index while it has the lease, and the replica waits for that
+        entry. Raises NoLeader, RefusedByMembers.
+        """
+        if not self._agent.is_replica:
+            raise NoLeader("this agent is no longer a replica; try again")
+        if not await self._wait_until_visible(await self._leader_index()):
+            raise NoLeader(f"this agent did not catch up with the leader within {SHOWN_SECONDS:g} s; try again")
+
+    async def _leader_index(self) -> int:
+        """Return the index of the last entry that the leader has applied. Raises NoLeader, RefusedByMembers."""
+        leader = self.where()
+        response = await self._call_leader(leader, "GET", INDEX_PATH, {CONSISTENT: "true"}, b"") if leader else None
+        if response is None and self._agent.ledger.has_lease(self._now().boot_us):
+            return self._agent.state.applied[0]
+        if response is None or response.status != HTTPStatus.OK:
+            raise NoLeader("the leader is changing; try again")
+        return response.applied_index
+
     async def ask(
         self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
     ) -> ForwardedResponse | None:
@@ -156,6 +186,13 @@ class MeshForwarder:
             headers = {**headers, "Authorization": f"Bearer {self._own_token()}"}
         if USER_HEADER in headers:
             headers = {**headers, USER_HEADER: f"{self._own_token()} {headers[USER_HEADER]}"}
+        response = await self._call_leader(to, method, uri, headers, body)
+        return None if response is None else await self._confirmed(method, response)
+
+    async def _call_leader(
+        self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
+    ) -> RpcResponse | None:
+        """Send a request to the leader `to`, or to its successor. Returns None if that is this agent."""
         replaced = False
         for _ in range(ASKS_MAX):
             later = next((keys for path, keys in LATER_FIELDS.items() if uri.startswith(path)), None)
@@ -170,7 +207,7 @@ class MeshForwarder:
             elif replaced and response.status == HTTPStatus.SERVICE_UNAVAILABLE:
                 await asyncio.sleep(BEGIN_SECONDS)
             else:
-                return await self._confirmed(method, response)
+                return response
             to = self._new_leader(method)
             if not to:
                 return None
@@ -254,8 +291,19 @@ class MeshForwarder:
 class RequestServer:
     """Serves the requests that other agents forward to this one."""
 
-    def __init__(self, agent: Agent, read_output: ReadOutput, own_api: OwnApi, secret: str) -> None:
-        """`secret` is sent in VIA_HEADER, to prove to this agent's API that another agent forwarded the request."""
+    def __init__(
+        self,
+        agent: Agent,
+        read_output: ReadOutput,
+        own_api: OwnApi,
+        secret: str,
+        catch_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`secret` is sent in VIA_HEADER, to prove to this agent's API that another agent forwarded the request.
+
+        `catch_up` is that of `MeshForwarder`.
+        """
+        self._catch_up = catch_up
         self._agent = agent
         self._read_output = read_output
         self._own_api = own_api
@@ -269,7 +317,11 @@ class RequestServer:
         headers = {**given, VIA_HEADER: f"{self._secret} {sender}"}
         try:
             async with asyncio.timeout(REQUEST_SECONDS):
+                if CONSISTENT in call.headers:
+                    await self._catch_up()
                 forwarded = await self._own_api(call.method, call.path, headers, b"".join(call.payload))
+        except NoLeader as error:
+            return unavailable(error)
         except TimeoutError:
             return self._error_response(call, f"timed out after {REQUEST_SECONDS:g} s")
         if forwarded is None:

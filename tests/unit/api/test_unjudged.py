@@ -39,6 +39,12 @@ class Leader:
     def is_own_token(self, secret: str) -> bool:
         return secret == "its-own-token"
 
+    def is_stale(self) -> bool:
+        return False
+
+    async def catch_up(self) -> None:
+        raise NotImplementedError
+
     def where(self) -> str:
         return "" if self.leads_here else "node-2"
 

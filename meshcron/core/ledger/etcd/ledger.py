@@ -74,6 +74,10 @@ class EtcdLedger(BaseLedger):
         writer = self._election.writer
         return self._raft.syncing or (writer is not None and writer.is_writing)
 
+    def has_lease(self, now_boot_us: int) -> bool:
+        writer = self._election.writer
+        return self.leads and writer is not None and now_boot_us < writer.lease_until_us
+
     # Startup and timers
 
     def start(self, turn: Turn) -> None:

@@ -58,6 +58,9 @@ class RaftLedger(BaseLedger):
     def syncing(self) -> bool:
         return self._raft.syncing
 
+    def has_lease(self, now_boot_us: int) -> bool:
+        return self.can_propose(now_boot_us) and not self._replication.has_lease_expired(now_boot_us)
+
     # Startup and timers
 
     def start(self, turn: Turn) -> None:

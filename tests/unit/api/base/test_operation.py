@@ -57,7 +57,10 @@ def test_openapi_document_follows_the_operation_declarations() -> None:
     methods, thing = described["paths"]["/v1/things"], {"$ref": "#/components/schemas/Thing"}
     assert list(methods) == ["get", "post"]
     listing, adding = methods.values()
-    assert listing["parameters"] == [{"name": "size", "in": "query", "required": False, "schema": {"type": "integer"}}]
+    size, consistent = listing["parameters"]
+    assert size == {"name": "size", "in": "query", "required": False, "schema": {"type": "integer"}}
+    assert (consistent["name"], consistent["in"]) == ("X-Meshcron-Consistent", "header")
+    assert "X-Meshcron-Stale" in listing["responses"]["200"]["headers"]
     assert listing["responses"]["200"]["content"] == {"application/json": {"schema": {"type": "array", "items": thing}}}
     assert adding["requestBody"] == {"required": False, "content": {"application/json": {"schema": thing}}}
     assert adding["responses"]["201"]["content"] == {"application/json": {"schema": thing}}

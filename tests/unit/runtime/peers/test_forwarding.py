@@ -13,7 +13,9 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.domain.model import Execution, Status
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
+from meshcron.formats.api_constants import CONSISTENT
 from meshcron.formats.messages import Call
+from meshcron.runtime.driver import now
 from meshcron.runtime.peers import forwarding
 from meshcron.runtime.peers.forwarding import MeshForwarder, RequestServer
 from meshcron.runtime.peers.rpc import RemoteCalls, RpcResponse
@@ -52,9 +54,13 @@ def no_output(execution_id: str, offset: int, most: int) -> OutputChunk:
     raise AssertionError("nobody asked for output")
 
 
+async def not_leading() -> None:
+    raise NoLeader("no leader at the moment; try again")
+
+
 def serve_call(own_api: OwnApi, headers: dict[str, str] | None = None) -> Any:
     call = Call(call_id="c", method="POST", path="/v1/jobs", headers=headers or {}, incarnation=1, payload=(b"{", b"}"))
-    server = RequestServer(cast(Agent, FakeAgent()), no_output, own_api, "secret")
+    server = RequestServer(cast(Agent, FakeAgent()), no_output, own_api, "secret", not_leading)
     return virtual_time.run(server("node-2", call))
 
 
@@ -99,6 +105,11 @@ def test_a_response_too_large_to_forward_gives_an_error() -> None:
     assert response.status == 503
     assert b"too large to forward" in response.body
     assert b"outcome_unknown" in response.body
+
+
+def test_a_forwarded_consistent_read_is_not_served_by_an_agent_that_cannot_catch_up() -> None:
+    own_api = OwnApi(ForwardedResponse(200, {}, b""))
+    assert (serve_call(own_api, {CONSISTENT: "true"}).status, own_api.asked) == (503, [])
 
 
 class FakeCalls:
@@ -164,7 +175,7 @@ def make_forwarder(
     """The forwarder of the agent "me"."""
     agent = cast(Agent, follower)
     return MeshForwarder(
-        agent, "me", cast(RemoteCalls, calls), lambda: "token", auth_on=auth_on, index_on_disk=index_on_disk
+        agent, "me", cast(RemoteCalls, calls), lambda: "token", auth_on=auth_on, index_on_disk=index_on_disk, now=now
     )
 
 
@@ -330,7 +341,7 @@ def test_a_job_with_fields_unknown_to_an_older_leader_is_not_forwarded() -> None
     profile = SimpleNamespace(name="web1", protocol=1)
     follower.ring = SimpleNamespace(beat_of=lambda _: SimpleNamespace(profile=profile))
     others = MeshForwarder(
-        cast(Agent, follower), "new", cast(RemoteCalls, asks), str, auth_on=True, index_on_disk=lambda: 0
+        cast(Agent, follower), "new", cast(RemoteCalls, asks), str, auth_on=True, index_on_disk=lambda: 0, now=now
     )
 
     def put(body: bytes) -> ForwardedResponse | None:
@@ -343,3 +354,34 @@ def test_a_job_with_fields_unknown_to_an_older_leader_is_not_forwarded() -> None
     assert put(b'{"name": "a", "executor": "shell"}') == ForwardedResponse(201, {}, b"")
     with pytest.raises(Conflict, match="upgrade web1"):
         put(b'{"name": "a", "executor": "http"}')
+
+
+def replica(leader: str, *, has_lease: bool = False) -> Follower:
+    """The replica "me", which has applied five entries."""
+    agent: Any = Follower(leader)
+    agent.is_replica, agent.state = True, FakeAgent.state
+    agent.ledger = SimpleNamespace(has_lease=lambda _: has_lease)
+    return cast(Follower, agent)
+
+
+@pytest.mark.parametrize(("leader", "index_on_disk"), [("me", 5), ("other", 7)])
+def test_catching_up_ends_when_the_index_of_the_leader_is_on_disk(leader: str, index_on_disk: int) -> None:
+    indexes = iter(range(20))
+    calls = FakeCalls(RpcResponse(200, {}, b"", 7))
+    virtual_time.run(make_forwarder(replica(leader, has_lease=True), calls, lambda: next(indexes)).catch_up())
+    assert next(indexes) == index_on_disk + 1
+
+
+@pytest.mark.parametrize(
+    ("leader", "response", "error"),
+    [
+        ("", None, "no leader"),
+        ("me", None, "the leader is changing"),
+        ("other", RpcResponse(503, {}, b"", 0), "the leader is changing"),
+        ("other", RpcResponse(200, {}, b"", 7), "did not catch up"),
+    ],
+    ids=["no leader", "own lease expired", "leader without lease", "replica behind"],
+)
+def test_catching_up_fails_unless_it_is_certain(leader: str, response: RpcResponse | None, error: str) -> None:
+    with pytest.raises(NoLeader, match=error):
+        virtual_time.run(make_forwarder(replica(leader), FakeCalls(response), lambda: 6).catch_up())

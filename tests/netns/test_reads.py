@@ -1,0 +1,110 @@
+"""What reads show, and what a worker is told, while the former leader and the worker are cut off from two voters."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import pytest
+
+from meshcron.formats.api_constants import CONSISTENT, STALE
+from tests.integration.agent.real_agent import wait_for
+from tests.ledgers import selected_ledger
+from tests.netns.machines import Machine, formed
+from tests.netns.network import between
+
+pytestmark = [pytest.mark.netns, pytest.mark.usefixtures("ledger")]
+
+OLD_JOB = {"name": "report", "schedule": "@manually", "command": "echo old"}
+PATH = "/v1/jobs/report"
+ASKS_FOR_CONSISTENCY = {CONSISTENT: "true"}
+
+
+class Partition(NamedTuple):
+    """The majority has changed the job since the cut."""
+
+    former_leader: Machine
+    worker: Machine
+    majority: list[Machine]
+    token: dict[str, str]
+    """The header with an admin's token, which the worker lacks."""
+
+
+@pytest.fixture(scope="module")
+def partition(
+    networks_work: None, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Partition]:
+    with formed("reads", tmp_path_factory.mktemp("reads"), 3, ledger=selected_ledger(request.config)) as lan:
+        voters = list(lan.machines)
+        worker = lan.add("worker", "10.77.0.9", lan.key)
+        worker.launch("--voter", "never")
+        worker.wait()
+        lan.wait_until_whole(voters=3)
+        assert voters[0].ask("POST", "/v1/jobs", OLD_JOB).status == 201
+        secret = voters[0].ask("POST", "/v1/tokens", {"name": "tests", "role": "admin"}).json["token"]
+        leader = lan.leader()
+        majority = lan.others(leader, worker)
+        lan.network.cut(between([leader.name, worker.name], lan.majority_side(majority)))
+        wait_for(lambda: leader.ask("GET", "/v1/leader").status == 503, "no leader in the minority")
+        wait_for(lambda: majority[0].mesh()["leader"] not in {"", leader.name}, "a new leader")
+        wait_for(lambda: majority[0].ask("PATCH", PATH, {"command": "echo new"}).status == 200, "a write")
+        yield Partition(leader, worker, majority, {"Authorization": f"Bearer {secret}"})
+
+
+def read(machine: Machine, path: str, headers: dict[str, str]) -> tuple[int, str | None, str | None]:
+    """The status of a GET, its header STALE, and the command of the job that it shows."""
+    response, content = machine.request("GET", path, headers=headers)
+    return response.status, response.getheader(STALE), json.loads(content).get("command")
+
+
+def test_the_minority_marks_its_old_data_as_stale(partition: Partition) -> None:
+    for machine in (partition.former_leader, partition.worker):
+        assert read(machine, PATH, partition.token) == (200, "true", "echo old")
+        assert read(machine, "/v1/jobs/unknown", partition.token) == (404, "true", None)
+
+
+@pytest.mark.parametrize("path", [PATH, "/v1/export", "/ui/jobs"])
+def test_the_minority_refuses_a_consistent_read(partition: Partition, path: str) -> None:
+    for machine in (partition.former_leader, partition.worker):
+        response, _ = machine.request("GET", path, headers=partition.token | ASKS_FOR_CONSISTENCY)
+        assert (response.status, response.getheader("Retry-After")) == (503, "1")
+
+
+@pytest.mark.parametrize("path", ["/v1", "/health", "/metrics", "/ui/login"])
+def test_the_routes_about_an_agent_ignore_both_headers(partition: Partition, path: str) -> None:
+    response, _ = partition.former_leader.request("GET", path, headers=ASKS_FOR_CONSISTENCY)
+    assert (response.status, response.getheader(STALE)) == (200, None)
+
+
+def test_streams_ignore_the_request_for_consistency(partition: Partition) -> None:
+    headers = partition.token | ASKS_FOR_CONSISTENCY
+    assert partition.former_leader.request("HEAD", "/v1/events", headers=headers)[0].status == 200
+    for machine in (partition.former_leader, partition.worker):
+        assert machine.request("GET", f"{PATH}/executions/1-a/output?follow=true", headers=headers)[0].status == 404
+
+
+def test_a_consistent_read_accepts_a_token_that_another_agent_has_just_created(partition: Partition) -> None:
+    for number in range(20):
+        writer, reader = partition.majority if number % 2 else partition.majority[::-1]
+        created = writer.ask("POST", "/v1/tokens", {"name": f"new-{number}", "role": "viewer"})
+        if created.status == 201:  # a busy machine can cause an election
+            headers = {"Authorization": f"Bearer {created.json['token']}"} | ASKS_FOR_CONSISTENCY
+            assert read(reader, PATH, headers) in {(200, None, "echo new"), (503, None, None)}
+    for machine in partition.majority:
+        wait_for(lambda: read(machine, PATH, ASKS_FOR_CONSISTENCY) == (200, None, "echo new"))  # noqa: B023 - called now
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [("POST", "/v1/apply", {"jobs": [OLD_JOB]}), ("PATCH", "/v1/jobs/unknown", {}), ("POST", "/v1/runs/1-1/kill", {})],
+)
+def test_the_former_leader_does_not_judge_a_forwarded_write_by_its_old_data(
+    partition: Partition, method: str, path: str, body: object
+) -> None:
+    response, content = partition.worker.request(method, path, json.dumps(body), partition.token)
+    assert (response.status, json.loads(content)["error"]["code"]) == (503, "no_leader")
+
+
+def test_a_worker_that_hears_only_the_former_leader_is_not_ready(partition: Partition) -> None:
+    wait_for(lambda: partition.worker.ask("GET", "/ready").status == 503, "the worker is not ready")
