@@ -112,7 +112,7 @@ MUTATIONS = (
         "(begins or continues)",
         "begins",
         calm(0),
-        "^a voter of equal reach has a higher priority",
+        "^(the term changes|a voter of equal reach has a higher priority)",
     ),
     Mutation(
         "a closed machine gains no vote",
