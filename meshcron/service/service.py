@@ -33,7 +33,16 @@ from meshcron.domain.notices import Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.domain.rotation import Rotation, rotation_of
 from meshcron.domain.standalone import PauseLocally
-from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownExecution, UnknownJob
+from meshcron.errors import (
+    Conflict,
+    NoLeader,
+    NotFound,
+    OutcomeUnknown,
+    PreconditionFailed,
+    SchedulesPaused,
+    UnknownExecution,
+    UnknownJob,
+)
 from meshcron.formats.containers import REQUEST_SECONDS, MachineContainers
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.sources import (
@@ -104,6 +113,20 @@ class Service:
         if not isinstance(outcome, kind):
             raise TypeError(f"{type(command).__name__} returned {type(outcome).__name__}")
         return outcome
+
+    async def or_first_response(self, key: str, write: Awaitable[JobResponse]) -> JobResponse:
+        """Awaits a write of a job. If it is refused although a write with its key took effect, returns that response.
+
+        The leader recognizes a repeated write. But the checks before it see the job as it is now: edited, renamed or
+        deleted.
+        """
+        try:
+            return await write
+        except (NotFound, PreconditionFailed, Conflict):
+            first = self.cluster.first_response(key)
+            if first is None:
+                raise
+            return first
 
     async def put_job(self, command: PutJob, key: str = "") -> JobResponse:
         """Create or replace a job. If the job is disabled, the result lists the executions that still run.

@@ -38,7 +38,8 @@ def partition(
     with formed("reads", tmp_path_factory.mktemp("reads"), 3, ledger=selected_ledger(request.config)) as lan:
         voters = list(lan.machines)
         worker = lan.add("worker", "10.77.0.9", lan.key)
-        worker.launch("--voter", "never")
+        worker.flags = ("--voter", "never")
+        worker.launch()
         worker.wait()
         lan.wait_until_whole(voters=3)
         assert voters[0].ask("POST", "/v1/jobs", OLD_JOB).status == 201

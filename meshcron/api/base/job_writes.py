@@ -186,7 +186,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     stored = service.find_job(body.get("name") if name is None else name)
     body, more = forms.with_valid_description(body, stored.job if stored else None)
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
-    response = await save(handler, body, name, stored)
+    response = await service.or_first_response(handler.key, save(handler, body, name, stored))
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     with handler.contained(response.view.job.name):
         more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
@@ -200,7 +200,7 @@ async def edit(
     handler: Handler, name: str, change: Callable[[Job], Job], *, run_on_create: bool = False
 ) -> JobResponse:
     """Edits a job under the conditional headers and the `Idempotency-Key` of the request."""
-    return await edit_job(
+    editing = edit_job(
         handler.context.service,
         handler.caller,
         name,
@@ -209,6 +209,7 @@ async def edit(
         run_on_create=run_on_create,
         key=handler.key,
     )
+    return await handler.context.service.or_first_response(handler.key, editing)
 
 
 async def _create_or_replace(

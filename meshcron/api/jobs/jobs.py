@@ -209,7 +209,7 @@ class SeenHandler(Handler):
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
         name, now_us = fields.name(name, "name"), self.context.wall_clock_us()
         required = precondition(self.request.headers)
-        result = await acknowledge(
+        acknowledging = acknowledge(
             self.context.job_cache, self.caller, name, run_id, now_us, precondition=required, key=self.key
         )
-        return write_response(self, result)
+        return write_response(self, await self.context.service.or_first_response(self.key, acknowledging))

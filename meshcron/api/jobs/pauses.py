@@ -138,10 +138,12 @@ class UnpauseHandler(Handler):
 async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> None:
     """Pauses or resumes several jobs under the headers of one request. Changes nothing if a job does not exist."""
     service, key, required = handler.context.service, handler.key, precondition(handler.request.headers)
-    for name in names:
+    keys = [(name, key and f"{key}+{name}") for name in names]
+    remaining = [(name, job_key) for name, job_key in keys if service.cluster.first_response(job_key) is None]
+    for name, _ in remaining:
         service.job(name)
-    for name in names:
-        await pause_job(service, handler.caller, name, until_us, precondition=required, key=key and f"{key}+{name}")
+    for name, job_key in remaining:
+        await pause_job(service, handler.caller, name, until_us, precondition=required, key=job_key)
 
 
 async def _changed(handler: Handler, names: Sequence[str], tag: str, *, stops: bool) -> PausesJson:

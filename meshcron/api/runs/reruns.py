@@ -5,6 +5,8 @@ These are paths of their own, because a leader of an older version would ignore 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.limits import MACHINES, Limit
@@ -12,9 +14,11 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.api.runs import runs
 from meshcron.api.runs.manual_runs import agents_of, refuse_unknown_keys
 from meshcron.api.runs.waiting import WaitingHandler
+from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import is_backfill_run
 from meshcron.domain.run_variables import Run, as_of_us
 from meshcron.service.actions import reruns
+from meshcron.service.caller import Caller
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Texts, Time, about
@@ -43,7 +47,7 @@ class RerunHandler(WaitingHandler):
         body = self.optional_body()
         refuse_unknown_keys(body, RerunInput.__annotations__)
         only_failed = body.get("only_failed") is not None and fields.flag(body["only_failed"], "only_failed")
-        return await _start(self, reruns.plan_rerun(self.context.service, self.caller, run_id, only_failed=only_failed))
+        return await _start(self, partial(reruns.plan_rerun, run_id=run_id, only_failed=only_failed))
 
 
 class RunAsOfHandler(WaitingHandler):
@@ -60,14 +64,20 @@ class RunAsOfHandler(WaitingHandler):
         refuse_unknown_keys(body, RunAsOfInput.__annotations__)
         time_us, env = fields.instant(body.get("time"), "time"), forms.run_form(body)
         on = () if body.get("agents") is None else agents_of(body["agents"])
-        return await _start(self, reruns.plan_as_of(self.context.service, self.caller, name, time_us, env=env, on=on))
+        return await _start(self, partial(reruns.plan_as_of, name=name, as_of_us=time_us, env=env, on=on))
 
 
-async def _start(handler: WaitingHandler, plan: reruns.Rerun) -> JobJson:
-    seconds = handler.wait_seconds()
-    started = await reruns.start(handler.context.service, handler.caller, plan, key=handler.key)
-    time_us = _as_of_us(handler.context.service, started.run_id)
-    job = await runs.run_response(handler, started, seconds, plan.warnings)
+async def _start(handler: WaitingHandler, make_plan: Callable[[Service, Caller], reruns.Rerun]) -> JobJson:
+    service, seconds, warnings = handler.context.service, handler.wait_seconds(), list[str]()
+
+    async def plan_and_start() -> JobResponse:
+        plan = make_plan(service, handler.caller)
+        warnings.extend(plan.warnings)
+        return await reruns.start(service, handler.caller, plan, key=handler.key)
+
+    started = await service.or_first_response(handler.key, plan_and_start())
+    time_us = _as_of_us(service, started.run_id)
+    job = await runs.run_response(handler, started, seconds, warnings)
     if time_us:
         job["as_of"] = instant_text(time_us)
     return job | {"backfill": is_backfill_run(started.run_id)}

@@ -147,10 +147,14 @@ async def start(handler: WaitingHandler, name: str, on: tuple[str, ...] = ()) ->
     """Starts a run and returns the job. `on` names the machines that run it, in place of its tags."""
     service, env = handler.context.service, forms.run_form(handler.optional_body())
     name = fields.name(name, "name")
-    if "If-Match" in handler.request.headers:
-        check(handler.request.headers, service.job(name).revision)
-    seconds = handler.wait_seconds()
-    started = await run_job(service, handler.caller, name, env=env, on=on, key=handler.key)
+    seconds, key = handler.wait_seconds(), handler.key
+
+    async def check_and_run() -> JobResponse:
+        if "If-Match" in handler.request.headers:
+            check(handler.request.headers, service.job(name).revision)
+        return await run_job(service, handler.caller, name, env=env, on=on, key=key)
+
+    started = await service.or_first_response(key, check_and_run())
     warnings: Sequence[str] = ()
     with handler.contained(name):
         warnings = variable_warnings(service, name, env)

@@ -481,6 +481,9 @@ class FakeCluster(FakeNotifications):
     def cluster_wall_us(self) -> int:
         return self.wall_us
 
+    def first_response(self, key: str) -> JobResponse | None:
+        return None
+
     def why_not_ready(self) -> str | None:
         return self.not_ready
 
