@@ -29,6 +29,7 @@ class TokenJson(Named):
     node_id: Annotated[str, about("The only agent on which the token is valid, or empty.")]
     device: NotRequired[Annotated[bool, about("True for a browser that the web UI remembers.")]]
     token: NotRequired[Annotated[str, about("The secret. Only the response to POST has it.")]]
+    warnings: NotRequired[Annotated[list[str], about("After DELETE: the offline machines that may still accept it.")]]
 
 
 class TokenInput(TypedDict):
@@ -65,7 +66,10 @@ class TokenHandler(Handler):
     @operation(Section.SECRETS, "admin", "Revoke a token", IDEMPOTENCY_KEY)
     async def delete(self, token_id: str) -> TokenJson:
         revoked = await self.context.tokens.revoke(self.caller, token_id, self.key)
-        return token_json(revoked, jobs=self.context.tokens.job_names(revoked))
+        result = token_json(revoked, jobs=self.context.tokens.job_names(revoked))
+        if warning := self.context.tokens.revocation_warning(revoked):
+            result["warnings"] = [warning]
+        return result
 
 
 def token_json(token: Token, secret: str = "", jobs: Sequence[str] = ()) -> TokenJson:

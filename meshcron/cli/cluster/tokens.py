@@ -104,6 +104,8 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             continue
         removed.append(client.call("DELETE", url_path("tokens", found["id"])).value)
         screen.line(f'Removed token "{found["name"]}" ({_role(found)}).')
+    for warning in dict.fromkeys(warning for revoked in removed for warning in revoked.get("warnings", ())):
+        screen.warning(warning)
     screen.result(removed)
     if missing:
         named = ", ".join(f'"{name}"' for name in missing)

@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 from meshcron.domain.commands import PutToken, RenewDevice, RevokeToken
 from meshcron.domain.constants import DAY_US, MINUTE_US, RANKS, Role
 from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Token
+from meshcron.domain.reasons import shortlist
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.protocol import Change
 from meshcron.service.admin.credentials import new_id, new_secret, token_hash
@@ -27,6 +28,8 @@ RENEW_US = DAY_US
 
 RENEW_RETRY_US = MINUTE_US
 """The time between two attempts to extend a device. Each can delay a page while the leader is unreachable."""
+
+MACHINES_SHOWN_MAX = 10
 
 
 class TokenForm(Struct, frozen=True):
@@ -147,3 +150,18 @@ class Tokens:
     async def revoke(self, caller: Caller, token_id: str, key: str = "") -> Token:
         """Raises NotFound."""
         return await self._service.write(Token, RevokeToken(id=token_id, actor=caller.actor), key)
+
+    def revocation_warning(self, token: Token) -> str:
+        """Names the offline machines that check a token themselves, and cannot learn of its revocation; "" if none.
+
+        Every member that can vote counts. In a large cluster, one that was replaced as a replica does not know that.
+        """
+        offline = self._service.offline().values()
+        if token.node_id:
+            names = [member.name for member in offline if member.node_id == token.node_id]
+        else:
+            names = sorted(member.name for member in offline if member.can_vote)
+        if not names:
+            return ""
+        limit = "A machine that runs, but is cut off, accepts a revoked token until it is back"
+        return f"cannot reach {shortlist(names, MACHINES_SHOWN_MAX)}. {limit}"

@@ -117,6 +117,8 @@ class SettingsPage(Page):
             effect += " Its remembered devices are signed out." if devices else ""
             warning = "You signed in with this token, and will need another one."
         warning = warning if self.caller.token_id in {token.id, *devices} else ""
+        if unreached := self.context.tokens.revocation_warning(token):
+            warning = f"{warning} The cluster {unreached}.".lstrip()
         self.confirm(
             f"Revoke the {kind} {token.name}?", effect, "Revoke", URL, {"do": "revoke", "id": token.id}, warning
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.domain.commands import PutToken
 from meshcron.domain.constants import SECOND_US
@@ -86,3 +87,31 @@ def test_token_list_supports_paging_and_sorting(admin: Client) -> None:
     assert [each["id"] for each in descending.json] == whole[::-1]
     assert admin("GET", "/v1/tokens?_start=x").error["field"] == "_start"
     assert admin("GET", "/v1/tokens?_sort=nonsense").error["field"] == "_sort"
+
+
+@pytest.mark.parametrize(
+    ("offline", "only_on", "named"),
+    [
+        ((), "", ""),
+        (("db2", "db3"), "", "db2, db3"),
+        (("worker",), "", ""),
+        (("db2", "db3"), "node-db3", "db3"),
+        (("db2",), "node-db3", ""),
+    ],
+    ids=["all online", "two replicas", "a worker", "the token of an offline agent", "the token of an online agent"],
+)
+def test_a_revocation_names_the_offline_machines_that_may_still_accept_the_token(
+    admin: Client,
+    cluster: FakeCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    offline: tuple[str, ...],
+    only_on: str,
+    named: str,
+) -> None:
+    cluster.names |= {f"node-{name}": name for name in ("db3", "db2", "worker")}
+    cluster.failed = offline
+    members = [replace(member, can_vote=member.name != "worker") for member in cluster.member_views()]
+    monkeypatch.setattr(cluster, "member_views", lambda: members)
+    cluster.token_rows["id-viewer"] = replace(cluster.token_rows["id-viewer"], node_id=only_on)
+    warning = f"cannot reach {named}. A machine that runs, but is cut off, accepts a revoked token until it is back"
+    assert admin("DELETE", "/v1/tokens/id-viewer").json.get("warnings") == ([warning] if named else None)

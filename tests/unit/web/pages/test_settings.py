@@ -58,6 +58,12 @@ def test_revoking_a_token_needs_confirmation(admin: Browser, cluster: FakeCluste
     assert admin.send(PATH, do="ask", id="id-viewer").status == 404
 
 
+def test_the_confirmation_of_a_revocation_names_an_offline_replica(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.names["node-db2"], cluster.failed = "db2", ("db2",)
+    text = words(admin.send(PATH, do="ask", id="id-admin").body.decode())
+    assert "will need another one. The cluster cannot reach db2. A machine that runs, but is cut off, accepts" in text
+
+
 def test_the_local_token_of_an_agent_has_no_revoke_button(admin: Browser, cluster: FakeCluster) -> None:
     """Revoking the local token would lock out the command line on that machine."""
     cluster.add_token("of-agent1", "x", "admin", node_id=NODE_ID)
