@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple
@@ -12,7 +13,17 @@ from urllib.parse import urlsplit
 
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.errors import MeshcronError
-from meshcron.files import AGENT_FILE, LOCAL_FILE, RETIRED_FILE, SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
+from meshcron.files import (
+    ADOPT_FILE,
+    AGENT_FILE,
+    LOCAL_FILE,
+    NODE_FILE,
+    RETIRED_FILE,
+    SAVE_AS_UTF_8,
+    FileTooLarge,
+    read_file,
+    saved_text,
+)
 from meshcron.formats.api_constants import HOW_TO_GET_TOKEN
 
 URL_DEFAULT = "http://127.0.0.1:8080"
@@ -136,6 +147,23 @@ def _why_waiting(given: ConnectionOptions) -> str:
     return missing_volume(data_dir(given, must_exist=False))
 
 
+def why_moved(given: ConnectionOptions) -> str:
+    """Why the local agent cannot start, if its data directory was copied or moved and awaits a decision; otherwise "".
+
+    Ask only if no agent responds. The directory of an agent in a container can look moved from outside.
+    """
+    if _asked_url(given):
+        return ""
+    with suppress(OSError, MeshcronError):  # another user's directory, or a damaged one
+        directory = data_dir(given)
+        if (directory / NODE_FILE).exists() and not (directory / ADOPT_FILE).exists():
+            from meshcron.store.files.directory import DataDirectory, machine_id  # noqa: PLC0415 - rarely needed
+
+            if why := DataDirectory(directory, machine_id()).why_moved():
+                return f"the agent cannot start: {why}"
+    return ""
+
+
 def _known(given: ConnectionOptions, endpoint: ApiAccess) -> ApiAccess:
     """Add the fingerprint of the certificate, if the endpoint is the agent on this machine.
 
@@ -179,7 +207,7 @@ def _default_url(given: ConnectionOptions) -> str:
         message = (
             f'{message}; start one with "meshcron up --data-dir {directory}", or specify another directory or --url'
         )
-        raise Failure(message, NO_AGENT) from None
+        raise Failure(why_moved(given) or message, NO_AGENT) from None
     except OSError:
         pass  # another user's directory: the agent may be there
     return URL_DEFAULT

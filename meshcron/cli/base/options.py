@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 
 import click
 
-from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
-from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
+from meshcron.cli.base.client import Client, ConnectionFailure, url_path
+from meshcron.cli.base.failures import NO_AGENT, USAGE, ApiFailure, Failure
+from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent, why_moved
 from meshcron.cli.base.screen import Screen, clean, warn
 from meshcron.domain.tag_words import NO_NEGATION, is_negated
 from meshcron.errors import MeshcronError
@@ -60,7 +60,16 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
             data_dir=values.pop("data_dir"),
             environment=os.environ,
         )
-        command(lambda: Client(find(given), partial(find_again, given), partial(local_agent, given)), *args, **kwargs)
+
+        def connect() -> Client:
+            return Client(find(given), partial(find_again, given), partial(local_agent, given))
+
+        try:
+            command(connect, *args, **kwargs)
+        except ConnectionFailure:
+            if why := why_moved(given):  # the usual advice, to start the agent, would not help
+                raise Failure(why, NO_AGENT) from None
+            raise
 
     options = (
         click.option("--url", metavar="URL", help="URL of the agent (default: MESHCRON_URL, or the local agent)."),

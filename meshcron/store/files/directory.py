@@ -141,15 +141,25 @@ class DataDirectory:
         kept = self._read()
         if kept is None:
             return self._write(make())
-        if moved := self._moved(kept):
-            steps = systemd.how_to_adopt(self.path / ADOPT_FILE)
-            raise WrongConfiguration(
-                f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. On a "
-                "cloned machine, delete this directory, because adopting it can roll the cluster back to the time of "
-                f"the copy. If you moved the directory, adopt it with a new node ID: {steps}. If the whole "
-                "cluster is gone, run `meshcron recover`."
-            )
+        if why := self.why_moved():
+            raise WrongConfiguration(why)
         return kept.identity
+
+    def why_moved(self) -> str:
+        """Return the error for a directory that was copied or moved here, with the ways out; otherwise "".
+
+        This needs no lock. Raises StartRefused.
+        """
+        kept = self._read()
+        if kept is None or not (moved := self._moved(kept)):
+            return ""
+        return (
+            f"{self.path} was copied or moved here: {moved}. If you moved the directory, or copied the system to a new "
+            f"disk, adopt it with a new node ID: {systemd.how_to_adopt(self.path / ADOPT_FILE)}. Only on a clone that "
+            "is an additional machine, delete this directory instead: two agents with one identity break the cluster, "
+            "and adopting can roll it back to the time of the copy. If the whole cluster is gone, run "
+            "`meshcron recover`."
+        )
 
     def adopt(self, make: Callable[[], Identity]) -> Identity:
         """Like `identity`, but create a new identity if the directory was copied or moved, or if a copy of it is in

@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import secrets
+import shlex
 import shutil
 import socket
 import subprocess
@@ -150,6 +151,37 @@ def test_a_copied_data_directory_is_refused_until_it_is_adopted(stopped: RealAge
     copy.stop()
     assert ids[0]["node_id"] != ids[1]["node_id"]
     assert ids[0]["secret_key"] != ids[1]["secret_key"]
+
+
+@pytest.mark.parametrize("is_stopped", [True, False], ids=["after a stop", "after a power cut"])
+def test_on_a_new_disk_the_agent_and_status_first_advise_to_adopt_the_directory(
+    tmp_path: Path, is_stopped: bool
+) -> None:
+    """The system is copied file by file, so the directory keeps its path and its machine, but gets another inode."""
+    agent = RealAgent(tmp_path / "data")
+    agent.start()
+    agent.add("kept")
+    (agent.stop if is_stopped else agent.kill)()
+
+    def status_error() -> str:
+        done = meshcron("status", "--data-dir", agent.directory)
+        assert (done.returncode, done.stdout) == (4, "")
+        return done.stderr
+
+    plain_error = status_error()
+    assert "start one with" in plain_error
+    shutil.copytree(agent.directory.rename(tmp_path / "old disk"), agent.directory)
+    line = refused_unchanged(agent)
+    assert line.index("to a new disk, adopt it") < line.index("additional machine") < line.index("delete")
+    assert status_error() == f"meshcron: the agent cannot start: {line}\n"
+
+    subprocess.run(shlex.split(line.split("`")[1]), check=True)
+    assert status_error() == plain_error
+    agent.start()
+    try:
+        assert agent.jobs() == ["kept"]
+    finally:
+        agent.stop()
 
 
 def test_a_rolled_back_database_prevents_the_start(agent: RealAgent, tmp_path: Path) -> None:
