@@ -27,7 +27,6 @@ from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver, VoteReply
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
-from meshcron.net.transport import MESH_MESSAGES_MAX
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
 from tests.unit.core.lab import Lab
@@ -491,13 +490,13 @@ def commit_while_silent(leader: Replication, entries_per_second: int, seconds: i
 def test_a_silent_follower_gets_one_window_of_entries_and_then_only_probes(
     voters: str, entries_per_second: int
 ) -> None:
-    """libzmq can abort a stopped agent whose receive queue is full. So everything that is sent until the connection
-    times out must fit, with room for other messages. In a large cluster, that takes up to 8.5 s."""
+    """libzmq can abort a stopped agent whose receive queue is full. In 0.8.0 it holds 128 messages. Half of that must
+    suffice until the connection times out, which takes up to 8.5 s in a large cluster."""
     leader, _ = leading_voter()
     leader._raft.rosters = [(0, frozenset(voters))]
     appends = commit_while_silent(leader, entries_per_second, seconds=9)
     assert len([append for append in appends if append.heads]) == IN_FLIGHT_MAX
-    assert len(appends) <= MESH_MESSAGES_MAX // 2
+    assert len(appends) <= 64
     assert appends[-1].sent_boot_us >= 10 * SECOND_US - LAN.beat_us
 
 
