@@ -21,6 +21,7 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 
+import catch_up
 import disk
 import followers
 import http_get
@@ -410,6 +411,7 @@ def fill_for_page(bench: Bench, directory: Path) -> None:
 FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "lateness": starts,
     "post": posts,
+    "catchup": catch_up.compare,
     "instant": at_once,
     "sustained": overloaded,
     "kinds": each_kind,
@@ -426,9 +428,12 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
 }
 ALONE = frozenset({"kinds", "http", "ls", "starting", "list", "events", "page"})
 """The figures that are measured only with one agent."""
+TOGETHER = frozenset({"catchup"})
+"""The figures that are measured only with three voters."""
 
 
 def figures_of(agents: int) -> list[str]:
     if agents == TWO_MACHINES.agents:
         return ["idle"]
-    return [name for name in FIGURES if agents == 1 or name not in ALONE]
+    excluded = TOGETHER if agents == 1 else ALONE
+    return [name for name in FIGURES if name not in excluded]
