@@ -101,7 +101,7 @@ class Home:
         """How the command of a job behaves on a machine, if it does not simply succeed."""
         self.offline: dict[str, float] = {}
         """When each offline machine returns."""
-        self.around, self.operator = Machines(), Operator(self)
+        self.around, self.operator = Machines(sleepers=SLEEPERS), Operator(self)
         self.leaving = ""
         """The machine that is being removed."""
         self._launches, self._processes, self._unreported = {}, {}, []

@@ -88,7 +88,8 @@ class Problems:
             return failure.known
         if any(one.run == failure.run and one.attempt > failure.attempt for one in self.work.commands("")):
             return inf
-        return self._decided_at(self.work.given_up_at(failure))
+        reported_at = self.work.returned_with_retry_at(failure) + RETURN_S
+        return self._decided_at(max(self.work.given_up_at(failure), reported_at))
 
     def _missed(self, unit):
         """Return a problem if a machine has slept through a tick and its deadline, and has run nothing since."""

@@ -24,6 +24,9 @@ CLOCK_S = 0.1
 ARMED_S = 6
 """A machine that goes offline this long before a tick may still get its order. That run waits, and is not missed."""
 
+NOTICE_S = 3
+"""A machine that goes offline this long before a retry is due may still get its order."""
+
 SLACK_S = 2
 """The delay after a deadline: the leader checks it once a second, and must then commit its decision."""
 
@@ -66,6 +69,8 @@ class Acknowledgment(Struct, frozen=True):
 class Machines(Struct):
     """What happened to the machines. An end is inf until it has come."""
 
+    sleepers: tuple[str, ...] = ()
+    """The machines with `sometimes_offline`."""
     terms: list = field(default_factory=list)
     """The [begin, end] of each time with a working leader."""
     absences: list = field(default_factory=list)
@@ -241,6 +246,17 @@ class Work:
         resumed = max((end for _, end in (*self.interruptions(""), *self.blackouts)), default=0)
         ordered = ARMED_S + SLACK_S  # the last order may go to a machine that has just left
         return max(failure.known + self.job.retry_delay_us / SECOND_US, resumed) + self.deadline + ordered
+
+    def returned_with_retry_at(self, failure):
+        """When a sleeping machine that may have left with the order of a retry has returned; -inf = none has left.
+
+        Until then, the leader cannot know that the retry has not started.
+        """
+        if failure.machine not in self.around.sleepers:
+            return -inf
+        earliest = failure.end + max(0, self.job.retry_delay_us / SECOND_US - NOTICE_S)
+        absences = periods_of(failure.machine, self.around.absences)
+        return max((end for begin, end in absences if earliest <= begin <= self.given_up_at(failure)), default=-inf)
 
     def settled_at(self, process):
         """When the run of a process that has not succeeded can no longer end in a problem."""

@@ -70,6 +70,21 @@ def test_a_job_is_reported_as_failed_if_a_run_fails_and_its_retry_is_lost(monkey
         assert (status(home), home.verdicts.events("failures", "backup")) == ("failed", ["failure"])
 
 
+@pytest.mark.parametrize("standalone", [False, True])
+def test_a_failure_is_reported_on_the_return_of_a_machine_that_left_with_the_order_of_its_retry(standalone):
+    """The machine falls asleep a moment before the retry is due. For the leader, the retry may be running."""
+    options = {"retries": 1, "retry_delay_us": 9 * SECOND_US, "overdue_after_us": 500 * SECOND_US}
+    with home_with(schedule="0 * * * * *", tags={"at": "nas"}, standalone=standalone, **options) as home:
+        home.modes["backup", "nas"] = "fails"
+        home.run_for(56)
+        home.leave("nas", "suspends", 35)
+        home.run_for(34)
+        assert [execution.attempt for execution in led(home.world).agent.state.open.values()] == [2]
+        assert home.verdicts.events("failures", "backup") == []
+        home.run_for(10)
+        assert (status(home), home.verdicts.events("failures", "backup")) == ("failed", ["failure"])
+
+
 def test_a_run_whose_machine_left_with_the_order_is_reported_as_missed_on_its_return():
     """Another machine has done a later run by then, but nobody has been told of this one."""
     with home_with(tags={"sleeps": "yes:1"}, catch_up="all", schedule="*/20 * * * * *") as home:
