@@ -21,6 +21,7 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.domain.model import HOST_TAG
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX
 from meshcron.net.transport import MESH_MESSAGES_MAX
 from tests.integration.agent.real_agent import ROOT, wait_for
@@ -64,14 +65,14 @@ class Load:
         return succeeded
 
 
+def random_job() -> dict[str, str]:
+    """One of 500 jobs, with a new command. Concurrent edits of a single job would conflict."""
+    return {"name": f"edited-{random.randrange(500)}", "schedule": "@manually", "command": f"echo {uuid.uuid4()}"}
+
+
 def edits(per_second: int, clients: int) -> Load:
-    """Each request changes one job, which takes one log entry."""
-    return Load(
-        "/v1/jobs",
-        per_second,
-        clients,
-        lambda: {"name": "edited", "schedule": "@manually", "command": f"echo {uuid.uuid4()}"},
-    )
+    """Each request takes one log entry."""
+    return Load("/v1/jobs", per_second, clients, random_job)
 
 
 @contextmanager
@@ -119,9 +120,8 @@ def stall_followers(cluster: RealCluster, load: Load) -> float:
     votes = {member["Name"]: member["voter"] for member in leader.members}
     learner, voter, _ = sorted(cluster.followers, key=lambda agent: (votes[agent.name], random.random()))
     rate = stall(cluster, [learner, voter], load, through=leader)
-    command = leader.call("GET", "/v1/jobs/edited")["command"]
-    for agent in learner, voter:
-        wait_for(lambda agent=agent: agent.client("GET", "/v1/jobs/edited").json.get("command") == command, "catch-up")
+    index = leader.mesh["commit_index"]
+    wait_for(lambda: all(agent.mesh["applied_index"] >= index for agent in (learner, voter)), "the catch-up")
     return rate
 
 
@@ -173,11 +173,12 @@ def test_the_same_load_overfills_the_queue_of_a_stopped_follower_in_0_8_0(tmp_pa
 def test_an_agent_survives_stalls_while_it_gets_30_manual_runs_a_second(tmp_path):
     """The leader repeats each order until the agent acknowledges it."""
     with counting_cluster(tmp_path) as cluster, without_exits(cluster):
-        cluster.leader.add("everywhere", concurrency="allow")
-        runs = Load("/v1/jobs/everywhere", 30, clients=8)
-        rates = [stall(cluster, cluster.followers[:1], runs, through=cluster.leader) for _ in range(5)]
-        print(f"runs a second: {min(rates):.0f} to {max(rates):.0f}")
-    assert any(counts["Run"] for counts in silences(cluster))
+        stopped = cluster.followers[0]
+        cluster.leader.add("pinned", tags={HOST_TAG: stopped.name}, concurrency="allow")
+        for _ in range(5):
+            stall(cluster, [stopped], Load("/v1/jobs/pinned", 30, clients=8), through=cluster.leader)
+            wait_for(lambda: not cluster.leader.mesh["open_executions"], "the end of all runs", 60)
+    assert most_direct_messages(cluster) > OLD_QUEUE_MESSAGES, "the load was too low to fill a queue"
 
 
 def test_a_leader_survives_stalls_while_a_follower_forwards_the_writes_of_64_clients(tmp_path):
