@@ -146,6 +146,8 @@ class PutResource(Struct, frozen=True, tag="put_resource"):
     actor: str = ""
     replaces: Resource | None = None
     """Compare-and-swap: if set, the write fails unless exactly this resource is stored. Not written to the log."""
+    has_new_connection: bool = False
+    """As in the entry `ResourcePut`."""
 
 
 class DeleteResource(Struct, frozen=True, tag="delete_resource"):

@@ -1,13 +1,15 @@
-"""Scenarios for the rules of protocol 12 about jobs with internal errors, and about queued manual runs."""
+"""Scenarios for the rules of protocol 12 about jobs with internal errors, queued manual runs and replaced receivers."""
 
 from __future__ import annotations
 
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.notices import SendResult
 from meshcron.domain.suspensions import Suspect, definition_fingerprint
 from meshcron.formats import entries
 from tests.faults.injection import CAUSE, MARKED, failing
 from tests.unit.core.desk import Desk
 from tests.unit.core.leader.error_lab import EVERY_10_S, NEVER, WAITING, edit, run_until, started
+from tests.unit.core.samples import receiver
 
 
 def _log_of(lab):
@@ -61,3 +63,14 @@ def queued_manual_run():
     desk.finish()
     desk.advance(2)
     return _log_of(desk)
+
+
+def replaced_receiver():
+    """A receiver rejects a message permanently, and then gets another URL."""
+    lab = started()
+    lab.receives = lambda _: SendResult("404 Not Found", is_final=True)
+    lab.put("job", NEVER)
+    lab.run("job")
+    lab.end_all(1)
+    receiver(lab, to="http://127.0.0.1/", has_new_connection=True)
+    return _log_of(lab)

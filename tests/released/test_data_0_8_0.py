@@ -63,7 +63,7 @@ def test_the_reminders_and_the_crash_loop_of_0_8_0_continue_after_an_upgrade(tmp
         voter.start("--notify-local", "127.0.0.1")
         [notice] = wait_for(lambda: setup_notices(hook), "the reminder", WAIT_SECONDS)
         receiver, calendar, crashes = notice["reason"].splitlines()
-        assert receiver.endswith("Try: meshcron notify test broken")
+        assert receiver.endswith("meshcron notify test broken")
         assert calendar.startswith("the calendar 'holidays' ended on 2027-01-01")
         assert crashes.startswith("on one: the agent has crashed or was killed 7 times")
         expected = {"receiver mended": 1, "calendar holidays": 2, "receiver broken": 1, "crashes": 1}

@@ -6,16 +6,18 @@ from meshcron.domain.suspensions import Suspension
 from meshcron.formats import entries
 from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.formats.rows import SUSPENSION
-from tests.released.sample import added_by, decoded, effects, logs_of, meta_rows_of, values_in
+from tests.released.sample import added_by, decoded, effects, logs_of, meta_rows_of, set_fields, values_in
 
 LOGS = logs_of("protocol-12")
 
 
 def test_each_change_of_protocol_12_has_a_sample():
     changes = {name for name, protocol in vars(Change).items() if protocol == 12}
-    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS"}
-    assert added_by(12) == ({entries.JobSuspended, entries.JobResumed}, set())
-    assert added_by(12)[0] <= {type(entry) for steps in LOGS.values() for entry in decoded(steps)}
+    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS"}
+    assert added_by(12) == ({entries.JobSuspended, entries.JobResumed}, {(entries.ResourcePut, "has_new_connection")})
+    logged = [entry for steps in LOGS.values() for entry in decoded(steps)]
+    assert added_by(12)[0] <= {type(entry) for entry in logged}
+    assert added_by(12)[1] <= set_fields(logged)
 
 
 def test_each_entry_keeps_its_encoding_and_its_rows():

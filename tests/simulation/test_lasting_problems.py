@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from meshcron.core.schedule.calendars import calendar_body, day_of
 from meshcron.domain import commands
 from meshcron.domain.model import HOST_TAG, Resource
-from meshcron.domain.notices import MACHINE_EVENTS, NotifyRule, Receiver, SendResult
+from meshcron.domain.notices import MACHINE_EVENTS, NotifyRule, Receiver, SendResult, receiver_remedy
 from meshcron.runtime.reminders.watch import FILE
 from tests.simulation.neglect import MAIL, Site
 from tests.simulation.scenes import add_receiver, ask, led, put, run_now
@@ -118,7 +118,7 @@ def test_each_problem_is_sent_three_times_and_those_that_are_due_together_share_
             machine.restart(is_clean=False)
 
     site.run_until_day(90, crash)
-    shared = ["535 wrong password. Try: meshcron notify test old", "the calendar 'holidays'"]
+    shared = [f"535 wrong password. Try: {receiver_remedy('old')}", "the calendar 'holidays'"]
     shared += [f"on pc, server: the {text}" for text in ("disk", "certificate", "system's Python")]
     for text in (*shared, "on pc, server: the agent has crashed"):
         assert site.days_of(text) == [1, 7, 30], text
@@ -126,6 +126,17 @@ def test_each_problem_is_sent_three_times_and_those_that_are_due_together_share_
     assert site.days_of("gone has been offline") == [7, 13, 36]
     assert len(site.days_of()) <= 9
     assert not (site["pc"].directory / FILE).exists()
+
+
+def test_a_receiver_that_gets_a_new_password_is_not_reported_again(tmp_path):
+    site = Site(tmp_path, ["server"])
+    add_receiver(site.world, "old", MAIL)
+    fail_a_delivery(site, "old")
+    site.run_until_day(2)
+    stored = led(site.world).agent.state.resources["receiver", "old"]
+    ask(site.world, commands.PutResource(stored, has_new_connection=True))
+    site.run_until_day(9)
+    assert site.days_of() == [1]
 
 
 def test_the_problem_of_pcs_that_are_off_at_night_lasts(tmp_path):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 
 from meshcron.cli.base import times
@@ -13,7 +12,7 @@ from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warni
 from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
-from meshcron.domain.notices import SWITCHED_OFF_VOTERS
+from meshcron.domain.notices import SWITCHED_OFF_VOTERS, receiver_remedy
 from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
@@ -269,14 +268,14 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
         )
         yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
     for one in receivers:
-        last, test = one["last"], f"meshcron notify test {shlex.quote(one['name'])}"
+        last, repair = one["last"], receiver_remedy(one["name"])
         if not last:
             unused = f"{one['name']} has had no notification yet (tests do not count, nor does the event setup)"
             yield Finding("receivers", "not_checked", unused)
         elif not last["error"]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
         elif not failing:  # a non-replica has no warnings about receivers
-            yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", test)
+            yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", repair)
         for warning in one.get("warnings", ()):
             problem, _, remedy = warning.partition(". Try: ")
             yield Finding("receivers", "warning", f"{one['name']}: {problem}", remedy or "meshcron members")

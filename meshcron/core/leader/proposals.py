@@ -131,7 +131,8 @@ class Proposals:
             case commands.PutToken():
                 return [entries.TokenPut(command.token, call)]
             case commands.PutResource():
-                return [entries.ResourcePut(command.resource, call)]
+                is_new = command.has_new_connection and self._state.protocol >= Change.REPAIRED_RECEIVERS
+                return [entries.ResourcePut(command.resource, call, has_new_connection=is_new)]
             case commands.DeleteResource():
                 self._check_unused(command)
                 return [entries.ResourceDelete(command.kind, command.name, call)]

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 import msgspec
 
+from meshcron.domain.commands import PutResource
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import (
     Delivery,
@@ -13,6 +14,7 @@ from meshcron.domain.notices import (
     Notice,
     Receiver,
     ReceiverTestResult,
+    has_new_connection,
 )
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.entries import ResourcePut
@@ -101,9 +103,11 @@ class Receivers(Resources):
 
     async def _store(self, caller: Caller, name: str, receiver: Receiver, key: str) -> Receiver:
         """Stores a receiver, encrypted unless that would exclude an older agent."""
+        is_new_connection = self._has_new_connection(name, receiver)
 
         async def put(stored: Receiver) -> Receiver:
-            return receiver_of(await self._put(caller, name, resource_of(name, stored).body, key))
+            command = PutResource(resource_of(name, stored), caller.actor, has_new_connection=is_new_connection)
+            return receiver_of(await self._service.write(Resource, command, key))
 
         protocol = max(
             self._service.cluster.agent_view().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver)))
@@ -117,6 +121,14 @@ class Receivers(Resources):
             if error.field != "protocol" or not is_optional:
                 raise
         return await put(receiver)  # an older agent has just joined, so the protocol cannot be raised
+
+    def _has_new_connection(self, name: str, receiver: Receiver) -> bool:
+        """Whether a receiver replaces one with another destination or other credentials."""
+        stored = self._service.receivers().get(name)
+        try:
+            return stored is not None and has_new_connection(self._keyring.decrypted(name, stored), receiver)
+        except LockedReceiver:
+            return True  # the old credentials are lost
 
     def _all_speak(self, protocol: int) -> bool:
         cluster = self._service.cluster

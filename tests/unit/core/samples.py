@@ -13,10 +13,11 @@ from meshcron.formats.messages import Endpoint, Profile
 from tests.unit.core.lab import Lab
 
 
-def receiver(lab: Lab, name: str = "ops", **fields: Any) -> None:
+def receiver(lab: Lab, name: str = "ops", *, has_new_connection: bool = False, **fields: Any) -> None:
     """Store a receiver, by default a webhook."""
     one = Receiver(**{"kind": "webhook", "to": "http://localhost/", **fields})
-    response = lab.ask(PutResource(Resource("receiver", name, msgspec.json.encode(one).decode())))
+    resource = Resource("receiver", name, msgspec.json.encode(one).decode())
+    response = lab.ask(PutResource(resource, has_new_connection=has_new_connection))
     assert isinstance(response, Resource), response
 
 

@@ -315,10 +315,14 @@ def test_an_unreachable_receiver_causes_a_warning() -> None:
     """A receiver with several addresses gets one warning. A receiver whose last delivery succeeded gets none."""
     failed = Delivery(receiver="ops", error="it is down", at_wall_us=1)
     good = Delivery(receiver="chat", at_wall_us=1)
-    expected_warning = "cannot deliver notifications to 'ops': it is down. Try: meshcron notify test ops"
+    remedy = (
+        'Try: if its password or address has changed, repeat its "meshcron notify add" with --replace. '
+        "Then: meshcron notify test ops"
+    )
+    expected_warning = f"cannot deliver notifications to 'ops': it is down. {remedy}"
     assert list(unreached([good, failed, failed])) == [expected_warning]
     refused = Delivery(receiver="ops", error="400", at_wall_us=1, given_up=1)
-    assert list(unreached([refused])) == ["the last notification to 'ops' failed: 400. Try: meshcron notify test ops"]
+    assert list(unreached([refused])) == [f"the last notification to 'ops' failed: 400. {remedy}"]
 
 
 @pytest.mark.parametrize(("days_left", "verb"), [(31, ""), (30, "ends"), (0, "ends"), (-1, "ended")])

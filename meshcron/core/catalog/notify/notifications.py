@@ -127,6 +127,8 @@ class Notifications:
         elif not self._state.is_drill:
             self._state.receivers |= receivers_of([resource])
             self._store(self._state.notices.retry_now(name))
+            if isinstance(entry, entries.ResourcePut) and entry.has_new_connection:
+                self._store(self._state.notices.forget_errors(name))
             if name not in self._state.receivers or not self._state.receivers[name].digest:
                 self._store(self._state.summaries.forget(name))
 

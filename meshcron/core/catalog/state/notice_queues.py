@@ -355,6 +355,15 @@ class NoticeQueues(Struct):
                 rows += self._put(queue, replace(queue.head, next_us=0))
         return rows
 
+    def forget_errors(self, receiver: str) -> list[Row]:
+        """Forget the attempts with which a receiver's messages were abandoned, so that they count neither as an error
+        nor as a delivery. A message that is still retried keeps its error until the next attempt."""
+        rows: list[Row] = []
+        for queue in self.queues.values():
+            if queue.head.receiver == receiver and queue.head.error and not queue.head.message:
+                rows += self._put(queue, replace(queue.head, error="", tried_us=0))
+        return rows
+
     def forget(self, receiver: str) -> list[Row]:
         """Delete all queues of a deleted receiver."""
         theirs = [address for address in self.queues if address[0] == receiver]
