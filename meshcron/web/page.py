@@ -91,7 +91,7 @@ class Alert(NamedTuple):
     url: str
 
 
-def _alerts(agent: AgentView, members: Sequence[MemberView], attention: Counter[str]) -> list[Alert]:
+def _alerts(agent: AgentView, members: Sequence[MemberView], attention: Counter[str], *, is_stale: bool) -> list[Alert]:
     """What is wrong. Otherwise only the number of machines, because finding jobs that cannot run is too slow here.
 
     `attention` counts the jobs that need attention by their status.
@@ -103,8 +103,9 @@ def _alerts(agent: AgentView, members: Sequence[MemberView], attention: Counter[
         (count, Alert("failed", f"{count:,} {job_status.counted(word)}", links.page_url("jobs", status=word)))
         for word, count in attention.items()
     )
+    no_leader = "No leader: data may be out of date" if is_stale else "No leader"
     possible = (
-        (not agent.leader, Alert("failed", "No leader", machines_url)),
+        (not agent.leader, Alert("failed", no_leader, machines_url)),
         *jobs,
         (offline, Alert("offline", f"{text.plural(offline, 'machine')} offline", machines_url)),
         (agent.paused, Alert("waiting", "Schedules paused", links.HOME)),
@@ -269,7 +270,8 @@ class Page(Handler):
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.auth_result.via,  # a worker has no event stream
-            "alerts": _alerts(agent, members, attention),
+            "alerts": _alerts(agent, members, attention, is_stale=self.is_stale),
+            "is_stale": self.is_stale,
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),

@@ -114,11 +114,14 @@ class Machine:
 
     def command(self, *args: str, exit_code: int = 0) -> str:
         """Run a meshcron command on this machine, check its exit code, and return its output."""
-        meshcron = (sys.executable, "-m", "meshcron", *args, "--data-dir", str(self.directory))
-        inside = [*self._network.inside(self.name), *meshcron]
-        done = subprocess.run(inside, env=environment(), capture_output=True, text=True, check=False, timeout=60)
+        done = self.run(sys.executable, "-m", "meshcron", *args, "--data-dir", str(self.directory))
         assert done.returncode == exit_code, done
         return done.stdout
+
+    def run(self, *args: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        """Run a program on this machine, with more environment variables."""
+        inside, env = [*self._network.inside(self.name), *args], environment(**variables)
+        return subprocess.run(inside, env=env, capture_output=True, text=True, check=False, timeout=60)
 
     def wait(self) -> None:
         """Wait until the agent has started and written agent.json."""

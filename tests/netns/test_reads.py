@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
 
+from meshcron.cli.base.client import STALE_WARNING
 from meshcron.formats.api_constants import CONSISTENT, STALE
 from tests.integration.agent.real_agent import wait_for
 from tests.ledgers import selected_ledger
 from tests.netns.machines import Machine, formed
 from tests.netns.network import between
+from tests.programs import needs
+from tests.unit.test_scripts import SCRIPTS
 
 pytestmark = [pytest.mark.netns, pytest.mark.usefixtures("ledger")]
 
@@ -109,3 +113,45 @@ def test_the_former_leader_does_not_judge_a_forwarded_write_by_its_old_data(
 
 def test_a_worker_that_hears_only_the_former_leader_is_not_ready(partition: Partition) -> None:
     wait_for(lambda: partition.worker.ask("GET", "/ready").status == 503, "the worker is not ready")
+
+
+def run_client(machine: Machine, command: str) -> tuple[int, str, list[str]]:
+    """The exit code, the output and the warnings of a command or a script."""
+    program, *args = command.split()
+    start = (sys.executable, "-m", program) if program == "meshcron" else (str(SCRIPTS / program),)
+    done = machine.run(*start, *args, MESHCRON_DATA_DIR=str(machine.directory))
+    return done.returncode, done.stdout, [line for line in done.stderr.splitlines() if line.startswith("warning")]
+
+
+@needs("curl")
+@pytest.mark.parametrize(
+    ("command", "exit_code"),
+    [
+        ("meshcron ls", 0),
+        ("meshcron show report --json", 0),
+        ("meshcron show unknown", 3),
+        ("job-list", 0),
+        ("job-show unknown", 22),
+        ("cluster-status", 22),
+    ],
+)
+def test_a_command_or_script_warns_once_of_stale_data(partition: Partition, command: str, exit_code: int) -> None:
+    actual_code, output, warnings = run_client(partition.former_leader, command)
+    assert (actual_code, warnings) == (exit_code, [f"warning: {STALE_WARNING}"])
+    assert STALE_WARNING not in output
+
+
+def test_an_export_has_the_warning_only_in_the_minority(partition: Partition) -> None:
+    _, old_export, warnings = run_client(partition.former_leader, "meshcron export")
+    assert warnings == [f"warning: {STALE_WARNING}"]
+    expected = (0, old_export.replace("echo old", "echo new"), list[str]())
+    wait_for(lambda: run_client(partition.majority[1], "meshcron export") == expected, "an export without a warning")
+
+
+@pytest.mark.parametrize("path", ["/ui/", "/ui/jobs", "/ui/jobs/report"])
+def test_a_page_says_once_that_its_data_may_be_out_of_date(partition: Partition, path: str) -> None:
+    def notices(machine: Machine) -> int:
+        return machine.request("GET", path)[1].count(b"may be out of date")
+
+    assert notices(partition.former_leader) == 1
+    wait_for(lambda: notices(partition.majority[0]) == 0, "a page without the notice")

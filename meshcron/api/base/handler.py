@@ -103,7 +103,7 @@ class Handler(RequestHandler):
 
     context: Context
     auth_result: AuthResult
-    _is_stale = False
+    is_stale = False
     """True: this agent serves a read from its own copy while it has no leader."""
 
     def __init_subclass__(cls) -> None:
@@ -129,7 +129,7 @@ class Handler(RequestHandler):
         """Sets the headers of every response. Tornado calls this again for an error."""
         for name, value in self.application.settings["default_headers"]:
             self._headers[name] = value
-        if self._is_stale:
+        if self.is_stale:
             self._headers[STALE] = "true"
 
     def prepare(self) -> Awaitable[None] | None:
@@ -145,7 +145,7 @@ class Handler(RequestHandler):
             self._authorize(need)
             if self.request.method in {"GET", "HEAD"}:
                 if forwarder and not self.LOCAL and forwarder.is_stale():
-                    self._is_stale = True
+                    self.is_stale = True
                     self.set_header(STALE, "true")
                 return None
         operation = self.OPERATIONS.get(self.request.method or "")

@@ -15,7 +15,7 @@ from meshcron.cli.base import failures, local
 from meshcron.cli.base.failures import NO_AGENT, ApiFailure, Failure
 from meshcron.cli.base.imports import deferred
 from meshcron.cli.base.local import ApiAccess
-from meshcron.formats.api_constants import OFFSET, OVER, TAIL_OF, UNIX_USER
+from meshcron.formats.api_constants import OFFSET, OVER, STALE, TAIL_OF, UNIX_USER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
@@ -47,6 +47,9 @@ GATEWAY_STATUSES = frozenset({502, 503, 504})
 
 CHUNK_BYTES = 64 * 1024
 """The maximum size of one read of output."""
+
+STALE_WARNING = "the agent has no leader, so its data may be out of date. Try: meshcron doctor"
+"""`scripts/api` prints the same text."""
 
 Query = Mapping[str, str | int | Sequence[str]]
 
@@ -114,9 +117,14 @@ class Client:
         endpoint: ApiAccess,
         find_again: Callable[[ApiAccess], ApiAccess | None] | None = None,
         local_agent: Callable[[str], local.AgentRecord | None] = lambda _: None,
+        warn: Callable[[str], None] = lambda _: None,
     ) -> None:
         """`find_again` finds the agent after a broken connection. It returns None while the agent is gone.
-        `local_agent` returns the record of the agent at a URL, if that agent is on this machine."""
+        `local_agent` returns the record of the agent at a URL, if that agent is on this machine.
+        `warn` receives STALE_WARNING at the first response that is marked as stale."""
+        self.has_stale_data = False
+        """Whether any response came from a replica without a leader."""
+        self._warn = warn
         self.endpoint = endpoint
         self.local_agent = local_agent
         self._find_again = find_again or (lambda before: before)
@@ -276,12 +284,16 @@ class Client:
                 content,
                 {"User-Agent": f"meshcron/{RELEASE}", "Connection": "close", **token, **headers},
             )
-            return connection.getresponse()
+            response = connection.getresponse()
         except ssl.SSLCertVerificationError as error:
             message = f"the certificate of {self.endpoint.url} is not trusted ({error.verify_message})"
             raise Failure(f"{message}; set SSL_CERT_FILE to the certificate of its CA", NO_AGENT) from None
         except (OSError, http.client.HTTPException) as error:
             raise _no_agent(self.endpoint, error) from None
+        if not self.has_stale_data and _is_stale(response):
+            self.has_stale_data = True
+            self._warn(STALE_WARNING)
+        return response
 
     def _parse(self, response: http.client.HTTPResponse, content: bytes) -> ApiResponse:
         try:
@@ -383,6 +395,11 @@ def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
         )
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return ConnectionFailure(f"cannot connect to an agent at {endpoint.url} ({reason}); start one with {HOW_TO_START}")
+
+
+def _is_stale(response: http.client.HTTPResponse) -> bool:
+    """Whether a response may show old data. A 404 does too, but a 503 shows none and names its own cause."""
+    return STALE in response.headers and response.status < http.HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def _report_tail(response: http.client.HTTPResponse, on_tail: OnTail) -> None:

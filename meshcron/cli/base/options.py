@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 
@@ -60,9 +60,10 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
             data_dir=values.pop("data_dir"),
             environment=os.environ,
         )
+        warn_once = cache(warn)  # a command may connect several times
 
         def connect() -> Client:
-            return Client(find(given), partial(find_again, given), partial(local_agent, given))
+            return Client(find(given), partial(find_again, given), partial(local_agent, given), warn_once)
 
         try:
             command(connect, *args, **kwargs)

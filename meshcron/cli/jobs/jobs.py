@@ -131,7 +131,10 @@ def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: lis
     if mesh.get("paused"):
         screen.warning("all schedules are paused. Try: meshcron resume")
     if not mesh.get("leader") and any("standalone_state" in job for job in jobs):
-        screen.warning(f"there is no leader, so new results are missing. {LOCAL_COMMANDS}")
+        if client.has_stale_data:  # the client has printed the warning
+            screen.hint(LOCAL_COMMANDS)
+        else:
+            screen.warning(f"there is no leader, so new results are missing. {LOCAL_COMMANDS}")
 
 
 def offline_machines(client: Client) -> set[str]:
