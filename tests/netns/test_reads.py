@@ -155,3 +155,8 @@ def test_a_page_says_once_that_its_data_may_be_out_of_date(partition: Partition,
 
     assert notices(partition.former_leader) == 1
     wait_for(lambda: notices(partition.majority[0]) == 0, "a page without the notice")
+
+
+def test_a_worker_relays_a_response_without_a_body(partition: Partition) -> None:
+    response, _ = partition.worker.request("GET", PATH, headers=partition.token | {"If-None-Match": "*"})
+    assert (response.status, response.getheader(STALE)) == (304, "true")

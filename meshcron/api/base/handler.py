@@ -239,7 +239,7 @@ class Handler(RequestHandler):
         self.set_status(response.status)
         for name, value in response.headers.items():
             self.set_header(name, value)
-        self.finish(response.body)
+        self.finish(response.body or None)  # Tornado refuses even an empty body with 204 or 304
 
     def head(self, *args: str) -> Awaitable[None] | None:
         """Handles HEAD like GET. Tornado omits the body."""
