@@ -14,6 +14,7 @@ SHEBANG_PYTHON = Path(sys.executable).resolve()
 PACKAGES = {
     "busybox": "busybox-static",
     "etcd": "etcd-server etcd-client",
+    "go": "golang-go",
     "nginx": "nginx-light",
     "promtool": "prometheus",
     "qemu-aarch64-static": "qemu-user-static",

@@ -18,6 +18,7 @@ REMOVED = """
 
 TEST_OPTIONS = """
     MESHCRON_*SEED MESHCRON_SEEDS MESHCRON_AGENTS MESHCRON_SOAK_* MESHCRON_BENCH_* MESHCRON_TEST_* MESHCRON_FAULT_*
+    MESHCRON_HISTORY_*
 """.split()
 """The variables that the tests themselves read. They are kept."""
 

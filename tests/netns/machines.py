@@ -99,6 +99,12 @@ class Machine:
         return self._process.pid
 
     @property
+    def exit_code(self) -> int | None:
+        """The exit code of the agent's last start, the negative number of a signal, or None while it runs."""
+        assert self._process is not None
+        return self._process.poll()
+
+    @property
     def log(self) -> str:
         """The agent's output, over all its starts."""
         return self._log.read_text()
