@@ -83,6 +83,10 @@ class ClusterClock:
         if term != self._term:
             self._term, self._new_stamps, self._window_boot_us = term, 0, now.boot_us
 
+    def forget_term(self) -> None:
+        """Treat the next leader as a new one, even if it has the same term. It may have been rolled back."""
+        self._term = (0, 0)
+
     def hear(self, now: Instant, cluster_us: int) -> None:
         """Update the estimate of cluster time from a leader's timestamp. The least delayed timestamp is the most
         accurate."""

@@ -184,7 +184,7 @@ def _cleanup(context: Context, agent: Agent, processes: Processes) -> Cleanup:
         processes,
         context.store.tables.execution_by_id,
         is_replica=lambda: agent.is_replica,
-        recovered_wall_us=lambda: agent.state.recovered[0],
+        recovered_wall_us=lambda: agent.state.unknown_until_us(uid=0),
         is_unrecorded=lambda id_: agent.standalone.may_lack_record(id_, agent.state.applied[0] * agent.is_replica),
         orphan_age_us=context.config.output_orphan_age_us,
         total_bytes_max=context.config.output_total_max_bytes,

@@ -10,7 +10,13 @@ from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.run_variables import time_variable
 from meshcron.formats.protocol import PROTOCOL, Change
 from tests.released.scenes_audit import ephemeral_records
-from tests.released.scenes_errors import crashed_jobs, queued_manual_run, replaced_receiver, suspended_job
+from tests.released.scenes_errors import (
+    crashed_jobs,
+    queued_manual_run,
+    replaced_receiver,
+    rolled_back_voter,
+    suspended_job,
+)
 from tests.released.scenes_rounds import manual_failure, moved_loss, recovered_retry, scheduled_rounds
 from tests.released.scenes_times import edited_order, one_shots, past_run, skipped_rerun, two_parents, unstarted_loss
 from tests.released.scenes_years import kept_order, recovery_after_removal, repaired_receiver, repeated_loss
@@ -216,5 +222,5 @@ SCENES = (
     *(taken_name, many_problems, two_parents, past_run, one_shots, ephemeral_records, skipped_rerun),
     *(unstarted_loss, edited_order, scheduled_rounds, recovered_retry, moved_loss, manual_failure),
     *(kept_order, recovery_after_removal, repaired_receiver, repeated_loss),
-    *(suspended_job, crashed_jobs, queued_manual_run, replaced_receiver),
+    *(suspended_job, crashed_jobs, queued_manual_run, replaced_receiver, rolled_back_voter),
 )

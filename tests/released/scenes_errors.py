@@ -1,4 +1,4 @@
-"""Scenarios for the rules of protocol 12 about jobs with internal errors, queued manual runs and replaced receivers."""
+"""Scenarios for the rules of protocol 12 about internal errors, queued manual runs, receivers and rollbacks."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ from meshcron.domain.notices import SendResult
 from meshcron.domain.suspensions import Suspect, definition_fingerprint
 from meshcron.formats import entries
 from tests.faults.injection import CAUSE, MARKED, failing
+from tests.simulation.combinations import whole_log
+from tests.simulation.rollback_scenes import EVERY_MINUTE, Home
+from tests.simulation.scenes import led, put, recover
 from tests.unit.core.desk import Desk
 from tests.unit.core.leader.error_lab import EVERY_10_S, NEVER, WAITING, edit, run_until, started
 from tests.unit.core.samples import receiver
@@ -74,3 +77,20 @@ def replaced_receiver():
     lab.end_all(1)
     receiver(lab, to="http://127.0.0.1/", has_new_connection=True)
     return _log_of(lab)
+
+
+def rolled_back_voter():
+    """A worker and then a replica reveal a rollback of the only voter. Later, the cluster is recovered."""
+    home = Home(1)
+    replica = home.add()
+    home.add(can_vote=False)
+    put(home.world, "tick", EVERY_MINUTE)
+    home.take_snapshot()
+    home.world.run_for(70)
+    home.world.cuts.add((replica, home.voter))
+    home.roll_back()
+    home.world.run_for(3)
+    home.world.cuts.clear()
+    home.world.run_for(20)
+    recover(home.voter)
+    return whole_log(led(home.world))

@@ -13,8 +13,9 @@ LOGS = logs_of("protocol-12")
 
 def test_each_change_of_protocol_12_has_a_sample():
     changes = {name for name, protocol in vars(Change).items() if protocol == 12}
-    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS"}
-    assert added_by(12) == ({entries.JobSuspended, entries.JobResumed}, {(entries.ResourcePut, "has_new_connection")})
+    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS", "ROLLBACKS"}
+    kinds = {entries.JobSuspended, entries.JobResumed, entries.RollbackFound}
+    assert added_by(12) == (kinds, {(entries.ResourcePut, "has_new_connection")})
     logged = [entry for steps in LOGS.values() for entry in decoded(steps)]
     assert added_by(12)[0] <= {type(entry) for entry in logged}
     assert added_by(12)[1] <= set_fields(logged)

@@ -40,6 +40,7 @@ from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
+from meshcron.core.rollbacks.check import RollbackCheck
 from meshcron.core.runner import outbox, runner
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.records import Records
@@ -67,6 +68,7 @@ from tests.simulation import test_membership as membership
 from tests.simulation import test_orders as orders
 from tests.simulation import test_races as races
 from tests.simulation import test_recovery as recovery
+from tests.simulation import test_rollbacks as rollbacks
 from tests.simulation import test_senders as senders
 from tests.simulation import test_upgrades as upgrades
 from tests.simulation.mutations import Mutation, failure_message, mutate
@@ -926,6 +928,15 @@ MUTATIONS = (
         "return False and 0 <= message.last_index < one.match_index",
         identities.test_a_follower_whose_disk_was_rolled_back_loses_its_vote,
         "4: entry .* was committed twice, differently",
+    ),
+    Mutation(
+        "a later process of the voter may lead a later term",
+        RollbackCheck,
+        "_lacks",
+        "witness.term == self._ledger.term and ",
+        "",
+        rollbacks.test_crashes_and_a_recovery_are_no_rollback,
+        "48: no rollback",
     ),
     Mutation(
         "an order names the start it is for",

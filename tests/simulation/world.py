@@ -46,6 +46,8 @@ class Disk:
         """The older records that this disk lacks, because a snapshot in etcd left them out."""
         self.ballot = BallotRow(0, "")
         self.mark = MarkRow(0, 0, 0)
+        self.may_forget_term = False
+        """Whether the only voter was rolled back, so that the fence may fall."""
         self.taken: set[str] = set()
         """Every execution that ever had a `seen` row: one group may write and forget it."""
         self.left: dict[int, int] = {}
@@ -83,7 +85,7 @@ class Disk:
                 fence, old = (row.generation, row.term), (self.mark.generation, self.mark.term)
                 if self.mark.cluster in ("", row.cluster):
                     assert row.cluster_us >= self.mark.cluster_us, "the mark of cluster time fell"
-                    assert fence >= old, "9: the fence fell"
+                    assert fence >= old or self.may_forget_term, "9: the fence fell"
                 self.mark = row
             case rows.MetaRow():
                 self.tables["meta"][row.key] = row

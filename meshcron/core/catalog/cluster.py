@@ -1,5 +1,5 @@
-"""Applies cluster-wide entries: formation, recovery, dissolution, protocol version, tokens, resources and clock
-steps."""
+"""Applies cluster-wide entries: formation, recovery, rollbacks, dissolution, protocol version, tokens, resources and
+clock steps."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_responses
-from meshcron.core.catalog.state.meta_rows import ORIGIN, json_text, resource_key
+from meshcron.core.catalog.state.meta_rows import ORIGIN, ROLLBACK, json_text, resource_key
 from meshcron.core.catalog.state.state import LoggedClock
 from meshcron.core.ledger_traits import TRAITS
 from meshcron.domain.invitations import invitation_of
@@ -95,11 +95,21 @@ class Cluster:
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._drop_devices()
+        if self._state.rollback:  # its warning is about another generation, and its period is within this one
+            self._state.rollback = None
+            self._context.rows.append(Drop("meta", (ROLLBACK,)))
         self._state.recovered, self._state.generation = (entry.until_wall_us, self._context.index), entry.generation
         self._context.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._context.index}"))
         self._context.rows.append(MetaRow("generation", str(entry.generation)))
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="recovered") for id_ in sorted(self._state.open))
         return self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
+
+    def record_rollback(self, entry: entries.RollbackFound) -> bool:
+        """Store what is known about a rollback of the only voter. Returns whether users must be notified."""
+        is_news = entry.rollback.is_news(self._state.rollback)
+        self._state.rollback = entry.rollback
+        self._context.rows.append(MetaRow(ROLLBACK, json_text(entry.rollback)))
+        return is_news
 
     def _record_origin(self, member: Member) -> None:
         origin = self._state.origin_of_recovery(member.node_id)

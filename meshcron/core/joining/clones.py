@@ -7,6 +7,7 @@ sender responds to a challenge.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Literal
 
 from meshcron.core.effects import Alarm
@@ -36,7 +37,17 @@ CloneCheck = Literal["", "unproven", "waits", "copy"]
 class Clones:
     """Detects duplicates of this agent or of other members, by the number and random id of each agent start."""
 
-    def __init__(self, node_id: str, incarnation: int, start_id: str, ring: Ring, timing: Timing) -> None:
+    def __init__(
+        self,
+        node_id: str,
+        incarnation: int,
+        start_id: str,
+        ring: Ring,
+        timing: Timing,
+        only_voter: Callable[[], str] = str,
+    ) -> None:
+        """`only_voter` returns the node id of the member whose rollback this agent would follow, or ""."""
+        self._only_voter = only_voter
         self._node_id = node_id
         self._incarnation = incarnation
         self._start_id = start_id
@@ -66,6 +77,8 @@ class Clones:
         beat = self._ring.beat_of(profile.node_id)
         if beat is None or beat.profile.start_id in ("", profile.start_id):
             return ""
+        if profile.node_id == self._only_voter() and not self._ring.is_heard(profile.node_id, now_boot_us):
+            return ""  # if it was rolled back, no other agent can lead, and it finds that out itself (core/rollbacks)
         if profile.incarnation == beat.profile.incarnation:
             return "copy"
         if profile.incarnation < beat.profile.incarnation:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
@@ -22,6 +23,8 @@ from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.ledger_traits import TRAITS
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import UNHEARD_US
+from meshcron.core.rollbacks.check import RollbackCheck
+from meshcron.core.rollbacks.evidence import RollbackEvidence
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
@@ -41,6 +44,7 @@ from meshcron.formats.messages import (
     Welcome,
     other_ledger,
 )
+from meshcron.formats.protocol import Change
 
 REFUSED_EVERY_US = 600 * SECOND_US
 """The minimum interval between alarms that a member has rejected this agent."""
@@ -58,7 +62,9 @@ QUERIED_MAX = 3
 class Handshake:
     """Runs the join protocol of one agent: responds to incoming join requests, and sends its own."""
 
-    def __init__(self, shared: Shared, leadership: Leadership, merging: Merging) -> None:
+    def __init__(
+        self, shared: Shared, leadership: Leadership, merging: Merging, evidence: RollbackEvidence, check: RollbackCheck
+    ) -> None:
         self._settings = settings = shared.settings
         self._state = shared.state
         self._ledger = shared.ledger
@@ -69,6 +75,8 @@ class Handshake:
         self._descriptions = shared.descriptions
         self._leadership = leadership
         self._merging = merging
+        self._evidence = evidence
+        self._rollback_check = check
         self._admission = Admission(
             settings.node_id,
             form_at_once=settings.form_at_once,
@@ -76,7 +84,14 @@ class Handshake:
             can_vote=settings.can_vote and not settings.traits.leader_admits_itself,
             remembers=self.remembered,
         )
-        self._clones = Clones(settings.node_id, settings.incarnation, settings.start_id, shared.ring, settings.timing)
+        self._clones = Clones(
+            settings.node_id,
+            settings.incarnation,
+            settings.start_id,
+            shared.ring,
+            settings.timing,
+            only_voter=lambda: evidence.only_voter if leadership.protocol >= Change.ROLLBACKS else "",
+        )
         self._etcd = EtcdJoining() if settings.ledger == "etcd" else None
         self._is_removed = False
         """True once this agent has found in etcd that it was removed from the cluster."""
@@ -201,6 +216,7 @@ class Handshake:
             roster_index=self._known.roster_index,
             size=len(self._known.roster()),
             origin=self._known.origin,
+            witness=self._evidence.witness or UNSET,
         )
 
     def _probe(self, turn: Turn) -> None:
@@ -416,9 +432,12 @@ class Handshake:
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation, origin=self._known.origin)
+        is_lost_member = self._rollback_check.is_lost_member(hello)
+        if is_lost_member and hello.witness and self._rollback_check.is_recorded(hello.profile.node_id, hello.witness):
+            return Refused("the only voter was rolled back to a time before it joined", is_rolled_back=True)
         # After a wipe on etcd, the whole member list may be out of date. Only the leader knows who was removed.
         may_be_wiped = TRAITS[self._known.ledger].survives_wipe and self._leadership.term is None
-        if may_be_wiped or hello.roster_index > self._known.roster_index:
+        if may_be_wiped or is_lost_member or hello.roster_index > self._known.roster_index:
             why = "this agent does not know it"
             return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
         return Refused(REMOVED, expired=hello.profile.node_id in self._state.expired)
@@ -474,6 +493,9 @@ class Handshake:
             )
         elif theirs != self._known.cluster:
             self._merging.met(Party(theirs, hello.unused, hello.size), turn)
+        elif self._rollback_check.is_lost_member(hello):
+            self._rollback_check.on_lost_member(hello, turn)
+            self._call_back(hello.profile, turn)  # its member list tells whether the cluster has other voters by now
         elif self._leadership.term is not None:  # a new agent may have taken its name
             self._leadership.term.name_conflicts.requested(hello.profile, turn)
 
@@ -547,6 +569,7 @@ class Handshake:
             origin=welcome.origin,
         )
         self._known.take_news(news)
+        self._rollback_check.check_member_list(turn)
 
     def _handle_wait(self, wait: Wait, turn: Turn) -> None:
         for gate in wait.gates[:GATES_MAX]:
@@ -568,6 +591,8 @@ class Handshake:
         elif no.is_retired:
             self.is_retired = True
             turn.at_once(Halt(no.why))
+        elif no.is_rolled_back:
+            self._evidence.rejoin(turn)
         elif no.cluster == cluster and self._merging.is_rollback(no.origin):
             self._merging.report_rollback(no.origin, turn)
         elif cluster and no.cluster == cluster and no.generation > self._fencing.fence.generation:

@@ -334,6 +334,10 @@ class LeaderTerm:
             self.upgrades.admitting(message.profile)
             self._member_changes.admit(message, turn)
 
+    def release_name(self, node_id: str) -> None:
+        """Let a new agent take the name of a member at once, because that member gives up its node id."""
+        self._member_changes.rejoining.add(node_id)
+
     # Results
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:

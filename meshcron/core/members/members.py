@@ -57,6 +57,7 @@ class KnownMembers:
         """The number of times that this agent's own addresses have changed."""
         self._roster: tuple[MemberInfo, ...] = ()
         self._roster_basis: object = None
+        self._voters: tuple[str, ...] = ()
         self._placed_changes = 0
         """The value of `Places.changes` for which `_roster` is current."""
         self._infos: dict[str, MemberInfo] = {}
@@ -115,6 +116,7 @@ class KnownMembers:
             known = news.members if news is not None else self._state_infos()
             self._infos = {one.node_id: self._placed(one) for one in known}
             self._roster = tuple(self._infos.values())
+            self._voters = tuple(member.node_id for member in known if member.voter)
             self.places.set_members(self._infos)
         if self._placed_changes != self.places.changes:
             self._placed_changes = self.places.changes
@@ -122,6 +124,12 @@ class KnownMembers:
                 self._infos.update({one: self._placed(self._infos[one]) for one in moved})
                 self._roster = tuple(self._infos.values())
         return self._roster
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """The node ids of the voters in the member list. Unlike those of the ledger, a worker knows them too."""
+        self.roster()
+        return self._voters
 
     @property
     def is_large(self) -> bool:
@@ -353,11 +361,11 @@ class KnownMembers:
                 self.places.take(member)
 
     def forget_news(self) -> None:
-        """Discard the member list received from another cluster, because this agent is forming its own."""
+        """Discard the received member list: this agent is forming its own cluster, or has lost that history."""
         self.news = None
 
     def expire_news(self) -> None:
-        """Mark the received member list as outdated, because a recovery has started a new generation."""
+        """Mark the received member list as outdated, after a recovery or a rollback of the only voter."""
         if self.news is not None:
             self.news = replace(self.news, roster_index=EXPIRED_ROSTER, origin=None)
 

@@ -90,6 +90,11 @@ class Places:
             place = replace(place, hosts=_merged(place.hosts, known.hosts))
         self._keep(info.node_id, place)
 
+    def forget_incarnation(self, node_id: str) -> None:
+        """Let the addresses of any process of an agent come first again, even those of a lower incarnation."""
+        if place := self._places.get(node_id):
+            self._keep(node_id, replace(place, incarnation=0))
+
     def fill(self, info: MemberInfo) -> MemberInfo:
         place = self._places.get(info.node_id)
         if place is None:

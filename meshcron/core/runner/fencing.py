@@ -44,6 +44,11 @@ class FenceState:
             self.fence = fence
             self.write(turn)
 
+    def forget_term(self, turn: Turn) -> None:
+        """Accept every term of this generation again, because the only voter was rolled back to an earlier one."""
+        self.fence = Fence(self.fence.generation, 0)
+        self.write(turn)
+
     def mark(self, cluster_us: int) -> None:
         """Reject the run requests that had to start by `cluster_us`, which has passed. `write` makes that durable."""
         self.mark_cluster_us = max(self.mark_cluster_us, cluster_us)

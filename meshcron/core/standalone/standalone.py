@@ -184,6 +184,10 @@ class Standalone:
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
 
+    def forget_serial(self) -> None:
+        """Accept the next list whatever its term and serial number, because the leader was rolled back."""
+        self._heard = Fence(), 0
+
     def _note_leaving(self, staying: set[int]) -> None:
         """Remember how far the jobs that leave have run. One may have been deleted, and added again under its name."""
         for hold in (one for uid, one in self.holds.items() if uid not in staying):

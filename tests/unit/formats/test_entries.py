@@ -30,6 +30,7 @@ from meshcron.domain.health import Problem
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token, Usage
 from meshcron.domain.notices import NAMES_MAX, Outage
+from meshcron.domain.rollbacks import Rollback
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
@@ -291,6 +292,12 @@ LARGEST: dict[type[Any], list[Entry]] = {
     ],
     entries.ProblemsDerived: [entries.ProblemsDerived(((INDEX, PROBLEM),) * health_upgrade.PROBLEMS_PER_ENTRY, False)],
     entries.JobSuspended: [entries.JobSuspended(INSTANT, INDEX, INDEX, "suspended", NAME, WORST * ERROR_CHARS_MAX)],
+    entries.RollbackFound: [
+        entries.RollbackFound(
+            INSTANT,
+            Rollback(voter=NAME, until_wall_us=INSTANT, decided_wall_us=INSTANT, found_wall_us=INSTANT, replica=NAME),
+        )
+    ],
     entries.JobResumed: [entries.JobResumed(INSTANT, INDEX, INDEX, False)],
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],

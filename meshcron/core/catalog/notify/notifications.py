@@ -19,9 +19,10 @@ from meshcron.core.catalog.state.meta_rows import json_text
 from meshcron.core.catalog.state.notice_queues import PROBLEM_EVENTS, QueuedNotice, is_unbatched, receivers_of
 from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.health import has_age_limit
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.notices import NAMES_MAX, SUSPENDED, EventType, Notice
+from meshcron.domain.notices import NAMES_MAX, ROLLED_BACK, SUSPENDED, EventType, Notice, gets_setup
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import MERGED, WAS_SUSPENDED, Reason, reason_of
 from meshcron.domain.results import is_shutdown
@@ -34,6 +35,9 @@ from meshcron.formats.rows import Drop, MetaRow, Row
 
 NO_MACHINE = frozenset({Reason.NO_MATCHING_AGENT, Reason.NOT_A_MEMBER})
 """The skip reasons that persist until the job or the cluster is changed."""
+
+EVIDENCE_US = 5 * SECOND_US
+"""How long the notification about a rollback waits, so that the evidence of several members shares one message."""
 
 NUMBERS = 1 << 20
 """An upper bound on the notices per entry, used to derive unique notice numbers from log indexes."""
@@ -418,6 +422,22 @@ class Notifications:
         """Queue the notifications about machines that went offline or came back."""
         for subscription, notice in self._machines.apply(entry):
             self._add(subscription, notice, entry.cluster_us)
+        return None
+
+    def report_rollback(self, entry: entries.RollbackFound) -> object:
+        """Queue the `setup` notification about a rollback of the only voter."""
+        rollback = entry.rollback
+        notice = Notice(
+            event="setup",
+            job="",
+            agent=rollback.voter,
+            at_wall_us=rollback.until_wall_us,
+            status=ROLLED_BACK,
+            reason=rollback.description(),
+        )
+        for name, receiver in sorted(self._state.receivers.items()):
+            if gets_setup(receiver):
+                self._add(Subscription(name, receiver, receiver.on, ""), notice, entry.cluster_us + EVIDENCE_US)
         return None
 
     # Delivery

@@ -35,6 +35,8 @@ ORIGIN = "origin"
 
 OUTAGE_CLOSED = "outage_closed"
 
+ROLLBACK = "rollback"
+
 WRONG_CLOCKS = "wrong_clocks"
 
 

@@ -385,4 +385,4 @@ def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
         return True
     if old.status != new.status and {old.status, new.status} & {OVERDUE, SUSPENDED}:
         return False
-    return old.event == new.event and old.agent == new.agent and new.event in PROBLEM_EVENTS | {"recovery"}
+    return old.event == new.event and old.agent == new.agent and new.event in PROBLEM_EVENTS | {"recovery", "setup"}
