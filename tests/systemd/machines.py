@@ -1,5 +1,6 @@
 """Debian machines with a real systemd on a private network."""
 
+import email.policy
 import json
 import os
 import shutil
@@ -63,6 +64,21 @@ class Machine:
         self.machines.script("freeze", self.name, "0").check_returncode()
         self.set_link("up")
 
+    def take_snapshot(self):
+        """Copy the disk of the machine, which must be off."""
+        subprocess.run(["cp", "-a", self.disk, self.disk.with_name("snapshot")], check=True)
+
+    def roll_back(self):
+        """Cut the power, and return the disk to its snapshot. As on a real disk, the directories keep their inodes."""
+        self.power_off()
+        snapshot = self.disk.with_name("snapshot")
+        for path in sorted(self.disk.rglob("*"), reverse=True):
+            if path.is_symlink() or not path.is_dir():
+                path.unlink()
+            elif not (snapshot / path.relative_to(self.disk)).is_dir():
+                path.rmdir()
+        subprocess.run(["cp", "-aT", snapshot, self.disk], check=True)
+
     def destroy(self):
         """Power the machine off, and delete its disk."""
         self.power_off()
@@ -96,6 +112,27 @@ class Webhook:
         self.process.wait()
 
 
+class MailServer:
+    """An SMTP server on the bridge that stores each mail. It outlives every machine."""
+
+    url = f"smtp://{BRIDGE_ADDRESS}:2525"
+
+    def __init__(self, namespace, directory):
+        self.directory = directory
+        server = ["-m", "aiosmtpd", "-n", "-l", f"{BRIDGE_ADDRESS}:2525", "-c", "aiosmtpd.handlers.Mailbox", directory]
+        self.process = subprocess.Popen(["ip", "netns", "exec", namespace, sys.executable, *server])
+
+    def received(self):
+        """The subject and the text of each mail so far, oldest first."""
+        files = sorted(self.directory.glob("new/*"), key=lambda file: file.stat().st_mtime)
+        mails = (email.message_from_bytes(file.read_bytes(), policy=email.policy.default) for file in files)
+        return [(str(mail["Subject"]), mail.get_body("plain").get_content()) for mail in mails]
+
+    def close(self):
+        self.process.kill()
+        self.process.wait()
+
+
 class Machines:
     """The machines of one test. Leaving the context removes them."""
 
@@ -105,6 +142,7 @@ class Machines:
         self.package_layers = package_layers
         self.all = []
         self._webhook = None
+        self._mail_server = None
 
     def __enter__(self):
         done = self.script("bridge")
@@ -113,8 +151,8 @@ class Machines:
         return self
 
     def __exit__(self, *_):
-        if self._webhook:
-            self._webhook.close()
+        for server in filter(None, (self._webhook, self._mail_server)):
+            server.close()
         for machine in self.all:
             self.script("freeze", machine.name, "0")
             print(f"---- journal of {machine.name}\n{machine.journal()[-8000:]}")  # pytest shows it after a failure
@@ -140,3 +178,8 @@ class Machines:
     def webhook(self):
         self._webhook = self._webhook or Webhook(self.namespace, self.directory / "webhook.log")
         return self._webhook
+
+    @property
+    def mail_server(self):
+        self._mail_server = self._mail_server or MailServer(self.namespace, self.directory / "mail")
+        return self._mail_server
