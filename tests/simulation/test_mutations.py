@@ -738,7 +738,7 @@ MUTATIONS = (
     Mutation(
         "the lease",
         replication.Replication,
-        "why_step_down",
+        "has_lease_expired",
         "now_us > self._lease_until_us()",
         "False",
         leadership.test_a_leader_without_a_lease_rejects_writes_at_once,
@@ -747,7 +747,7 @@ MUTATIONS = (
     Mutation(
         "the lease is checked first",
         replication.Replication,
-        "why_step_down",
+        "has_lease_expired",
         "now_us > self._lease_until_us()",
         "False",
         leadership.test_a_resumed_leader_checks_its_lease_before_sending_anything,
