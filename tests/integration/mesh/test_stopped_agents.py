@@ -39,7 +39,7 @@ OLD_QUEUE_MESSAGES = 128
 """The receive queue of 0.8.0. Appends must also fit into it, because a follower may run that release."""
 
 NAMES = ("one", "two", "three", "four")
-"""Three of them vote."""
+"""On the embedded ledger, three of them vote, and one is a learner. On etcd, all count as voters."""
 
 
 @dataclass(frozen=True)
@@ -87,7 +87,7 @@ def counting_cluster(
     for agent in cluster.agents:
         agent.module = counted_silences.__name__
     try:
-        cluster.start(voters=3)
+        cluster.start(voters=len(NAMES) if cluster.etcd else 3)
         yield cluster
     finally:
         cluster.close()
@@ -115,13 +115,14 @@ def stall(cluster: RealCluster, stopped: Sequence[MeshAgent], load: Load, throug
 
 
 def stall_followers(cluster: RealCluster, load: Load) -> float:
-    """Stall a voter and the learner at once, and wait until they have caught up. Returns the entries per second."""
+    """Stall two followers at once, and wait until they have caught up. Returns the entries per second."""
     leader = cluster.leader
     votes = {member["Name"]: member["voter"] for member in leader.members}
-    learner, voter, _ = sorted(cluster.followers, key=lambda agent: (votes[agent.name], random.random()))
-    rate = stall(cluster, [learner, voter], load, through=leader)
+    # A learner comes first, so that a majority of the voters keeps running.
+    stopped = sorted(cluster.followers, key=lambda agent: (votes[agent.name], random.random()))[:2]
+    rate = stall(cluster, stopped, load, through=leader)
     index = leader.mesh["commit_index"]
-    wait_for(lambda: all(agent.mesh["applied_index"] >= index for agent in (learner, voter)), "the catch-up")
+    wait_for(lambda: all(agent.mesh["applied_index"] >= index for agent in stopped), "the catch-up")
     return rate
 
 
