@@ -21,7 +21,7 @@ ONE_MACHINE = {"pool": "all:1"}
 """The tags of a job that runs on any one machine."""
 
 RECOVERY_SECONDS = 120.0
-"""The timeout for an election, and for the recovery from a fault. It is generous because the machine may be busy."""
+"""The timeout for a start, an election, or the recovery from a fault. It allows for a busy machine."""
 
 
 def address_of(name: str) -> str:
@@ -42,11 +42,10 @@ class Cluster:
         self.voters = [self._add(name) for name in VOTERS]
         for voter in self.voters:
             voter.launch()
-        self.lan.wait_until_whole(len(VOTERS), RECOVERY_SECONDS)
+        self.wait_until_recovered()
         self.worker = self._add(WORKER)
         self.worker.flags = (*COMMON_FLAGS, "--voter", "never")  # a worker does not connect to etcd
         self.worker.launch()
-        self.worker.wait()
         self.wait_until_recovered()
         created = wait_for(self._create_token, "a token", RECOVERY_SECONDS)
         self.token = created["token"]
@@ -74,7 +73,6 @@ class Cluster:
                 if not machine.running:
                     self.record_abort(machine)
                     machine.launch()
-                    machine.wait()
             return self.lan.whole(self.lan.machines, len(VOTERS))
 
         wait_for(is_recovered, f"the recovery of the cluster; aborts so far: {self.aborts}", RECOVERY_SECONDS)

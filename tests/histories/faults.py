@@ -40,7 +40,6 @@ def kill(cluster: Cluster, victim: Machine) -> Iterator[None]:
         cluster.record_abort(victim)
     yield
     victim.launch()
-    victim.wait()
 
 
 @contextmanager
@@ -50,7 +49,6 @@ def stop(cluster: Cluster, victim: Machine) -> Iterator[None]:
         cluster.record_abort(victim)
     yield
     victim.launch()
-    victim.wait()
 
 
 @contextmanager

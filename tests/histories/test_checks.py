@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from meshcron.domain.reasons import NO_EXIT_STATUS
 from tests.histories import guarantees
 from tests.histories.clients import Attempt, Outcome, Request, Response
 from tests.histories.faults import Injection
@@ -104,7 +103,7 @@ def test_a_lost_or_doubled_run_is_rejected(requests: list[Request], allowed: lis
 
 def test_only_a_kill_of_its_agent_at_its_start_excuses_a_run_that_is_recorded_as_lost() -> None:
     requests = [run_request(Outcome.OK, "1")]
-    lost, kill = Record("b", "lost", NO_EXIT_STATUS), Injection("kill: leader", "b", begin_ns=3, end_ns=4)
+    lost, kill = Record("b", "lost", "no trace"), Injection("kill: leader", "b", begin_ns=3, end_ns=4)
     assert was_killed_at_its_start(requests, [lost], [kill])
     for records in [], [lost._replace(status="success")], [lost._replace(machine="c")], [lost, lost]:
         assert not was_killed_at_its_start(requests, records, [kill])

@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from meshcron.domain.reasons import NO_EXIT_STATUS
 from tests.histories.clients import Client, Outcome, Request
 from tests.histories.cluster import ONE_MACHINE
 from tests.histories.faults import Injection
@@ -98,13 +97,13 @@ def was_killed_at_its_start(
 ) -> bool:
     """Whether a run is recorded as `lost` on an agent that was killed while it started that run.
 
-    An agent stores its decision before it spawns the process. After a crash in between, it cannot know whether the
-    command ran, and never starts it again (P1 and P4 in docs/how-it-works.md).
+    An agent stores its decision before it spawns the process. After a crash in between, it looks for the process,
+    but never starts it again (P1 and P4 in docs/how-it-works.md).
     """
     earliest_ns = min(request.call_ns for request in requests)
     latest_ns = max(request.return_ns for request in requests) + START_NS
     return any(
-        list(records) == [Record(injection.victim, "lost", NO_EXIT_STATUS)]
+        [(record.machine, record.status) for record in records] == [(injection.victim, "lost")]
         for injection in injections
         if injection.is_kill and earliest_ns < injection.begin_ns < latest_ns
     )
