@@ -54,7 +54,7 @@ def record_of(world, execution):
 
 @pytest.mark.parametrize("more", [{}, {"concurrency": "forbid"}, {"lock": "one"}, {"catch_up": "skip"}])
 def test_every_tick_is_on_time_while_each_agent_is_stopped_in_turn(more):
-    world = cluster(1)
+    world = cluster(3)  # in some seeds, the leader stops just before a tick, and `forbid` skips the next one
     uid = put(world, "tick", tags={"role": "web:1"}, **more)
     for _ in range(2):
         for host in world.hosts:
