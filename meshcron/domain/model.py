@@ -647,7 +647,7 @@ BACKFILL = "-backfill"
 """The end of the run ID of a backfill and of its descendants. Every record, order and result has the ID, so nothing can
 lose the mark. The queries of the store match it too. Since protocol 8."""
 
-_NAMED = re.compile(rf"[0-9]+-(n[0-9]+|[ps][0-9a-f]+)({BACKFILL})?")
+_NAMED = re.compile(rf"[0-9]+-(n[0-9]+(r[0-9]+)?|[ps][0-9a-f]+)({BACKFILL})?")
 
 
 def tick_run_id(uid: int, epoch: int, tick_wall_us: int) -> str:
@@ -655,9 +655,9 @@ def tick_run_id(uid: int, epoch: int, tick_wall_us: int) -> str:
     return f"{uid}-{epoch}-{tick_wall_us // SECOND_US}"
 
 
-def manual_run_id(uid: int, index: int, *, named: bool, is_backfill: bool = False) -> str:
+def manual_run_id(uid: int, index: int, *, named: bool, is_backfill: bool = False, rollback_mark: str = "") -> str:
     """The ID of a manual run, from its job and its log index. `named`: the user chose the machines by name."""
-    return f"{uid}-{'n' if named else 'm'}{index}{BACKFILL if is_backfill else ''}"
+    return f"{uid}-{'n' if named else 'm'}{index}{rollback_mark}{BACKFILL if is_backfill else ''}"
 
 
 def index_of_manual_run(run_id: str) -> int:

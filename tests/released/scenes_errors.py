@@ -9,7 +9,7 @@ from meshcron.formats import entries
 from tests.faults.injection import CAUSE, MARKED, failing
 from tests.simulation.combinations import whole_log
 from tests.simulation.rollback_scenes import EVERY_MINUTE, Home
-from tests.simulation.scenes import led, put, recover
+from tests.simulation.scenes import led, put, recover, run_now
 from tests.unit.core.desk import Desk
 from tests.unit.core.leader.error_lab import EVERY_10_S, NEVER, WAITING, edit, run_until, started
 from tests.unit.core.samples import receiver
@@ -92,5 +92,6 @@ def rolled_back_voter():
     home.world.run_for(3)
     home.world.cuts.clear()
     home.world.run_for(20)
+    run_now(home.world, "tick")
     recover(home.voter)
     return whole_log(led(home.world))

@@ -56,7 +56,7 @@ class Ticks:
             if state is None or not self._holds(state, item):
                 continue
             run_id = item.run_id or (
-                manual_run_id(item.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
+                self._manual_run_id(item.uid, entry)
                 if item.trigger == "manual"
                 else tick_run_id(item.uid, item.epoch, item.tick_wall_us)
             )
@@ -70,6 +70,12 @@ class Ticks:
             self._move(state, item.tick_wall_us, item.next_wall_us)
             outcome = JobResponse(self._state.view(state), run_id=run_id) if entry.call else None
         return outcome
+
+    def _manual_run_id(self, uid: int, entry: entries.Intents | entries.Queued) -> str:
+        mark = self._state.rollback.mark if self._state.rollback else ""
+        return manual_run_id(
+            uid, self._context.index, named=entry.named, is_backfill=entry.backfill, rollback_mark=mark
+        )
 
     def _holds(self, state: JobState, item: Intent) -> bool:
         """Whether the leader's decision about a run (`item`) is still valid. Other entries may have come in between.
@@ -286,7 +292,7 @@ class Ticks:
         elif is_tick:
             run_id = tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
         else:
-            run_id = manual_run_id(entry.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
+            run_id = self._manual_run_id(entry.uid, entry)
         self._enqueue(state, entry, run_id, is_past=is_past)
         self._move(state, entry.tick_wall_us, entry.next_wall_us)
         return JobResponse(self._state.view(state), run_id=run_id)
