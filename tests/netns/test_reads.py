@@ -141,6 +141,16 @@ def test_a_command_or_script_warns_once_of_stale_data(partition: Partition, comm
     assert STALE_WARNING not in output
 
 
+def test_a_command_does_not_skip_its_write_because_of_old_data(partition: Partition) -> None:
+    """The job is enabled in the old data, but the majority may have disabled it since."""
+    assert run_client(partition.former_leader, "meshcron enable report")[:2] == (4, "")
+
+
+@pytest.mark.parametrize(("value", "status"), [("1", 503), ("True, true", 503), ("false", 200)])
+def test_any_value_but_false_asks_for_consistency(partition: Partition, value: str, status: int) -> None:
+    assert read(partition.former_leader, PATH, {CONSISTENT: value})[0] == status
+
+
 def test_an_export_has_the_warning_only_in_the_minority(partition: Partition) -> None:
     _, old_export, warnings = run_client(partition.former_leader, "meshcron export")
     assert warnings == [f"warning: {STALE_WARNING}"]

@@ -309,9 +309,12 @@ class Handler(RequestHandler):
 
     @classmethod
     def is_consistent_read(cls, request: HTTPServerRequest) -> bool:
-        """Whether a request must show every acknowledged write. Both a client and its proxy may send the header."""
+        """Whether a request must show every acknowledged write. Both a client and its proxy may send the header.
+
+        Any value except `false` counts, because ignoring `1` or `yes` would silently show old data.
+        """
         values = request.headers.get(CONSISTENT, "").lower().replace(",", " ").split()
-        return "true" in values and cls.offers_consistency(request.method)
+        return any(value != "false" for value in values) and cls.offers_consistency(request.method)
 
     @property
     def _operation(self) -> Operation | None:

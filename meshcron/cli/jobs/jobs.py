@@ -27,13 +27,16 @@ from meshcron.cli.base.times import read
 from meshcron.cli.status.standalone import LOCAL_COMMANDS, pointing_to_local
 from meshcron.cli.status.state import has_status, paused_job, state, status_query
 from meshcron.domain.job_words import what_it_runs, where_it_runs
-from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
+from meshcron.formats.api_constants import CONSISTENT, MANUALLY, MEMBER_STATUS
 
 Job = dict[str, Any]
 """A job as the API returns it."""
 
 TITLES = ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE")
 LAYOUT = Layout(extra=("OK", "FAILED", "ZONE"), optional=("LAST RUN", "SCHEDULE"))
+
+CURRENT = {CONSISTENT: "true"}
+"""The headers of a read that decides whether to write. With old data, a command would succeed without any effect."""
 
 SWITCH_TRIES = 5
 """The maximum number of attempts to toggle a job that is modified concurrently."""
@@ -358,7 +361,8 @@ def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bo
         raise click.UsageError("specify one or more jobs, or --all", click.get_current_context())
     if not every:
         return names
-    jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "true" if disabled else "false"})
+    query = {"disabled": "true" if disabled else "false"}
+    jobs: list[Job] = client.call("GET", url_path("jobs"), query=query, headers=CURRENT).value
     return tuple(job["name"] for job in jobs if job["disabled"] is disabled)
 
 
@@ -399,7 +403,7 @@ def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, st
     """
     tries_left = SWITCH_TRIES
     while True:
-        read_job = client.call("GET", url_path("jobs", name))
+        read_job = client.call("GET", url_path("jobs", name), headers=CURRENT)
         if read_job.value["disabled"] is disabled:
             return read_job.value, ""
         tries_left -= 1
