@@ -52,7 +52,10 @@ OUTPUT_TAIL_BYTES = 4096
 SCHEDULE_SEPARATOR = ";"
 """Separates the cron expressions of a schedule that has several."""
 
-IMPORT_SOURCES = ("crontab", "dkron", "ofelia")
+ROLLBACK_SOURCE = "rollback"
+"""The source of the jobs that a user has restored after a rollback of the only voter."""
+
+IMPORT_SOURCES = ("crontab", "dkron", "ofelia", ROLLBACK_SOURCE)
 """The sources of jobs that were imported once. Any other source is a set of files that is applied repeatedly."""
 
 STAYS_A_WORKER = (

@@ -135,6 +135,7 @@ class OverviewPage(Page):
         whole, tags = service.pauses()
         voters = [member for member in members if member.voter]
         is_at_quorum = sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters)
+        rollback = service.catalog.rollback
         self.show_page(
             "overview.html",
             "Overview",
@@ -153,6 +154,7 @@ class OverviewPage(Page):
             local_shown=FAILING_MAX,
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             failing_receivers=list(failing_receivers(service.catalog.deliveries())),
+            rollback=rollback if rollback and rollback.warns_at(self.context.wall_clock_us()) else None,
             where=where,
             reworded=reworded,
             waiting_text=waiting_text,

@@ -25,14 +25,17 @@ LOSS = (
     "from the snapshot until TIME UTC"
 )
 
-EFFECTS = f"{LOSS}. Deleted jobs may be back, and revoked tokens may work again. second has kept the newer jobs"
+EFFECTS = (
+    f"{LOSS}. Deleted jobs may be back, and revoked tokens may work again. Runs of that period have no result, even if "
+    "they still run, and first may have repeated some. second has kept the newer jobs"
+)
 
 MAIL = f"""\
 first was rolled back, and the cluster has lost data.
 
   {EFFECTS}.
-  Try: run "meshcron status" on second, check "meshcron token list", and repeat your changes to secrets, calendars, \
-receivers and the cluster key
+  Try: run "meshcron status" on second, check "meshcron token list", and repeat your changes to pauses, secrets, \
+calendars, receivers and the cluster key
 
 Read more: meshcron status, on the machine concerned
 """
@@ -75,5 +78,6 @@ def test_a_mail_is_sent_and_the_commands_of_status_restore_the_newer_jobs(tmp_pa
         cli(*restore[1:], *on_second)
         cli("rm", "deleted", *on_second)
         assert cli("export", *on_first) == exported
+        cli("rename", "child", "renamed", *on_second)  # no file defines a restored job
         Path(delete[1]).unlink()
         assert "newer-jobs" not in cli("status", *on_second)

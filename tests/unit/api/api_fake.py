@@ -140,6 +140,7 @@ class FakeCluster(FakeNotifications):
         """Whether a member has its standalone jobs, by name. The default is True."""
         self.local: list[LocalJob] = []
         self.paused_parts: dict[str, Paused] = {}
+        self.rollback = None
         self.outputs: dict[str, bytes] = {}
         self.unread: BaseException | None = None
         """If set, reading an output raises this error."""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.domain.notices import Delivery
+from meshcron.domain.rollbacks import Rollback
 from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import fail, listed, page, text, words
@@ -192,6 +193,15 @@ def test_a_full_timeline_prefers_recovered_jobs_and_then_jobs_with_fewer_runs(ad
         ran(cluster, name, HOUR_US)
         cluster.views[name] = replace(cluster.views[name], success_count=successes)
     assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin)) == ["nightly", "recovered"]
+
+
+@pytest.mark.parametrize(("days", "is_shown"), [(2, True), (4, False)])
+def test_the_overview_warns_for_three_days_after_a_rollback(admin, cluster, days, is_shown):
+    ran(cluster, "good", HOUR_US)
+    at_us = NOW_US - days * 24 * HOUR_US
+    cluster.rollback = Rollback(voter="web1", until_wall_us=at_us, decided_wall_us=at_us, found_wall_us=at_us)
+    shown = text(page(admin, "/ui/"))
+    assert ["There are warnings." in shown, "web1 was rolled back" in shown] == [is_shown] * 2
 
 
 def test_the_overview_warns_while_a_receiver_fails(admin, cluster):
