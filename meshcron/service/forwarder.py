@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Protocol
 
 from msgspec import Struct
 
 from meshcron.domain.model import Execution
+from meshcron.errors import OutcomeUnknown
 from meshcron.service.sources import OutputChunk
 
 VIA_HEADER = "X-Meshcron-Via"
@@ -25,6 +27,28 @@ The forwarding agent vouches for the user with its own token, so the user gets a
 
 ADDRESS_HEADER = "X-Meshcron-Address"
 """The caller's address on a forwarded request, for the audit log."""
+
+PASSING_REFUSALS = frozenset(
+    {
+        HTTPStatus.BAD_REQUEST,
+        HTTPStatus.NOT_FOUND,
+        HTTPStatus.CONFLICT,
+        HTTPStatus.PRECONDITION_FAILED,
+        HTTPStatus.SERVICE_UNAVAILABLE,
+    }
+)
+"""The statuses of refusals that can depend on the cluster's data, so that the same write may succeed later."""
+
+
+def doubt_after_retry(method: str, headers: Mapping[str, str], status: int) -> OutcomeUnknown | None:
+    """The error that replaces a response to a request that was retried after a leader change; None if it is final.
+
+    A write with a key is retried although its first attempt may still be on its way. If its recipient leads again when
+    it arrives, it is applied. A success prevents that, because it uses up the key, but a refusal does not.
+    """
+    if method in {"GET", "HEAD"} or not headers.get("Idempotency-Key") or status not in PASSING_REFUSALS:
+        return None
+    return OutcomeUnknown(f"the leader has changed, and a retry got status {status}; the write may still be applied")
 
 
 class ForwardedResponse(Struct, frozen=True):

@@ -33,7 +33,7 @@ from meshcron.formats.api_constants import CONSISTENT, STALE, UNIX_USER, without
 from meshcron.formats.audit import VIA
 from meshcron.pacing import paced
 from meshcron.service.caller import Caller, with_unix_user
-from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
+from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER, doubt_after_retry
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable
 from meshcron.service.schema.query import Query
 from meshcron.service.schema.views import encode
@@ -105,6 +105,8 @@ class Handler(RequestHandler):
     auth_result: AuthResult
     is_stale = False
     """True: this agent serves a read from its own copy while it has no leader."""
+    _is_retry = False
+    """True: this agent has become the leader while it forwarded the request, and now handles it itself."""
 
     def __init_subclass__(cls) -> None:
         """Collects the operations. An undeclared method that overrides a declared one does not inherit its role."""
@@ -223,6 +225,7 @@ class Handler(RequestHandler):
         response = await forwarder.ask(to, method, uri, self._forwarded_headers(), self.request.body)
         if response is None and not self.auth_result.is_verified:
             raise NoLeader(NOT_VERIFIED) if method in {"GET", "HEAD"} else OutcomeUnknown(NOT_VERIFIED)
+        self._is_retry = response is None
         return response
 
     def _forwarded_headers(self) -> dict[str, str]:
@@ -282,7 +285,10 @@ class Handler(RequestHandler):
         """Writes an error in the common JSON format."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else HTTPError(status_code)
-        response = self.context.refusal(error, self.request.headers)
+        method, headers = self.request.method or "", self.request.headers
+        response = self.context.refusal(error, headers)
+        if self._is_retry and (doubt := doubt_after_retry(method, headers, response.status)):
+            response = self.context.refusal(doubt, headers)
         self.set_status(response.status)
         for name, value in response.headers.items():
             self.set_header(name, value)

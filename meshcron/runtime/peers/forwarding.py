@@ -25,7 +25,7 @@ from meshcron.formats.messages import Call
 from meshcron.formats.protocol import JOB_KEYS, PROTOCOL, TOKEN_FIELDS, Change
 from meshcron.runtime.peers.rpc import OUTPUT, READS, RemoteCalls, RpcResponse, unavailable
 from meshcron.runtime.processes.processes import Processes
-from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse
+from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse, doubt_after_retry
 from meshcron.service.sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
@@ -206,6 +206,8 @@ class MeshForwarder:
                 replaced = True
             elif replaced and response.status == HTTPStatus.SERVICE_UNAVAILABLE:
                 await asyncio.sleep(BEGIN_SECONDS)
+            elif replaced and (doubt := doubt_after_retry(method, headers, response.status)):
+                raise doubt
             else:
                 return response
             to = self._new_leader(method)

@@ -161,6 +161,18 @@ def test_a_replica_that_becomes_the_leader_while_forwarding_a_write_performs_it_
 
 
 @pytest.mark.parametrize(
+    ("headers", "status", "code"), [({"Idempotency-Key": "1"}, 503, "outcome_unknown"), ({}, 404, "unknown_job")]
+)
+def test_a_replica_that_becomes_the_leader_cannot_refuse_a_write_that_may_still_reach_the_former_leader(
+    headers: dict[str, str], status: int, code: str, port: int, leader: Leader
+) -> None:
+    """Only a write with a key is retried after it was sent."""
+    leader.steps_down = leader.holds_log_here = True
+    response = Client(port, SECRETS["admin"])("DELETE", "/v1/jobs/absent", None, headers)
+    assert (response.status, response.json["error"]["code"]) == (status, code)
+
+
+@pytest.mark.parametrize(
     ("method", "path", "code"),
     [
         ("GET", "/v1/jobs", "no_leader"),

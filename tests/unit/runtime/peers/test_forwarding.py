@@ -191,6 +191,23 @@ def test_a_request_is_retried_until_the_new_leader_is_ready(method: str, monkeyp
     assert calls.asked == ["old", "new", "new"]
 
 
+@pytest.mark.parametrize("status", [400, 404, 409, 412])
+def test_a_refusal_by_the_new_leader_is_not_final_while_the_first_attempt_may_still_arrive(status: int) -> None:
+    """The former leader can get the first attempt after a partition, when it leads again."""
+
+    def forward(method: str, headers: dict[str, str], *responses: RpcResponse | None) -> int:
+        forwarder = make_forwarder(Follower("new"), FakeCalls(*responses))
+        return virtual_time.run(forwarder.ask("old", method, "/v1/jobs/a", headers, b"")).status
+
+    key, refusal = {"Idempotency-Key": "1"}, RpcResponse(status, {}, b"", 0)
+    with pytest.raises(OutcomeUnknown, match=f"a retry got status {status}"):
+        forward("DELETE", key, None, refusal)
+    assert forward("DELETE", key, None, DONE) == DONE.status
+    assert forward("DELETE", key, refusal) == status
+    assert forward("DELETE", {}, None, refusal) == status  # without a key, only an unsent write is retried
+    assert forward("GET", key, None, refusal) == status
+
+
 def test_an_agent_that_became_leader_serves_the_request_itself() -> None:
     """An agent is about to forward a request, but has become the leader itself. The forwarder returns None, which tells
     the API to handle the request locally."""
