@@ -28,7 +28,7 @@ def ticks_disappear():
     """Return the home after its job has succeeded once, and a bug has then dropped each tick without a record."""
     with home_with(tags={"at": "server"}) as home, pytest.MonkeyPatch.context() as patch:
         home.run_for(8)
-        old = "    until_us, index = self._state.recovered\n"
+        old = "    if tick <= (until_us := self._state.unknown_until_us(state.uid)):\n"
         seat = "state.uid, state.revision, state.epoch, tick, self.rules.next_tick(state, tick)"
         mutate(patch, Scheduler, "_decide_tick", old, f"    return [entries.Reseat((({seat}),))]\n{old}")
         home.run_for(60)
