@@ -79,11 +79,9 @@ def test_an_adopted_copy_joins_its_running_cluster_as_a_new_member(
         grown.agents.pop().kill()
 
 
-def test_the_error_for_a_copy_advises_to_delete_it_before_it_offers_adoption(
-    grown: RealCluster, tmp_path: Path
-) -> None:
+def test_the_error_for_a_copy_warns_that_adopting_a_clone_can_lose_data(grown: RealCluster, tmp_path: Path) -> None:
     line = refusal(shutil.copytree(grown.directory / "first.image", tmp_path / "copy"), "--key-file", grown.key_file)
-    assert line.index("delete this directory") < line.index("roll the cluster back") < line.index("touch")
+    assert line.index("additional machine, delete this directory") < line.index("adopting can roll it back")
 
 
 def test_the_only_voter_keeps_its_moved_data_while_a_follower_and_a_worker_run(directory: Path) -> None:
