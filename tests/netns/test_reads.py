@@ -1,4 +1,4 @@
-"""What reads show, and what a worker is told, while the former leader and the worker are cut off from two voters."""
+"""The responses of reads and of a worker, while the former leader and the worker are cut off from two voters."""
 
 from __future__ import annotations
 
