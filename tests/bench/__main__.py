@@ -99,7 +99,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    names = f"some of: {' '.join(FIGURES)}; with --against: {' '.join(compare.FIGURES)} (all)"
+    names = f"some of: {' '.join(FIGURES)}; with --against: {' '.join(compare.FIGURES)}"
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help=names)
     parser.add_argument(
         "--column",
@@ -182,7 +182,8 @@ def against(chosen: argparse.Namespace, directory: Path) -> int:
     missed = False
     for name in chosen.columns:
         goals = COLUMNS[name][0]
-        wanted = [one for one in compare.figures_of(goals.agents) if one in chosen.figures or not chosen.figures]
+        selected = chosen.figures or compare.FIGURES.keys() - compare.BY_NAME.keys()
+        wanted = [figure for figure in compare.figures_of(goals.agents) if figure in selected]
         if not wanted:
             continue
         began, before = time.perf_counter(), background_load()

@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import statistics
 import subprocess
 import sys
 import time
@@ -33,6 +32,9 @@ import job_list
 import kinds
 import lateness
 import page
+import rare_request
+import request_bursts
+import request_memory
 import sustained
 from agents import Agent, Cluster, environment, wait_until
 from bare_http import bare_tornado
@@ -41,7 +43,7 @@ from block_device import why_not
 from burst import RUN_SECONDS, post
 from counting import StartLog
 from failed import Failed
-from goals import KIND_RATIOS, TWO_MACHINES, WORST_RATIO
+from goals import TWO_MACHINES, WORST_RATIO
 from load import CONNECTIONS, LoadSpec, generate
 from machine import cpu_ns
 from pairs import Builds, Pair, Row, in_turns
@@ -198,29 +200,6 @@ def overloaded(builds: Builds) -> Iterator[Row]:
     yield replace(builds.row("sustained recorded runs, per second", rates, limit=limit), goal="", met=None)
     yield replace(builds.row("- the leader's CPU ms for each", costs), goal="", met=None)
     yield Row("- elections in all turns", *(str(sum(side)) for side in zip(*elections, strict=True)))
-
-
-def each_kind(builds: Builds) -> Iterator[Row]:
-    """Compare the cost of each kind of job. The goals for the ratios to `true` apply to this checkout."""
-    measured = kinds.costs(builds.both, builds.long_turns)
-    for name, pairs in measured.items():
-        yield builds.row(f"a run with its processes, {name}, CPU ms", pairs)
-        if name != "`true`":
-            ratios = kinds.ratios(measured, name)
-            row = replace(builds.row("- times `true`", ratios), goal="", met=None)
-            if goal := KIND_RATIOS.get(name):
-                ours = statistics.median(pair[1] for pair in ratios)
-                row = replace(row, goal=f"this checkout <= {goal:g}", met=ours <= goal)
-            yield row
-    if "https" not in measured:
-        yield Row(f"https: not measured: {kinds.NO_HTTPS}")
-
-
-def http_at_once(builds: Builds) -> Iterator[Row]:
-    """Compare the delays that many HTTP jobs cause. Each build runs them once, alone, because that can take minutes."""
-    old, new = (http_instant.delays_ms(one) for one in builds.both)
-    for name in new:
-        yield builds.row(f"{name}, ms", [(old[name], new[name])])
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -408,14 +387,22 @@ def fill_for_page(bench: Bench, directory: Path) -> None:
         raise Failed("stored_jobs.py failed")
 
 
+BY_NAME: dict[str, Callable[[Builds], Iterator[Row]]] = {
+    "http-burst": request_bursts.compare_arrival,
+    "http-pattern": request_bursts.compare_pattern,
+    "http-cpu": kinds.compare_requests,
+    "http-memory": request_memory.compare,
+    "http-rare": rare_request.compare,
+}
+"""These figures are compared only if the command line names them."""
 FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "lateness": starts,
     "post": posts,
     "catchup": catch_up.compare,
     "instant": at_once,
     "sustained": overloaded,
-    "kinds": each_kind,
-    "http": http_at_once,
+    "kinds": kinds.compare,
+    "http": http_instant.compare,
     "ls": listing,
     "starting": starting,
     "idle": idling,
@@ -425,8 +412,9 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "tick": ticks,
     "events": streams,
     "page": overviews,
+    **BY_NAME,
 }
-ALONE = frozenset({"kinds", "http", "ls", "starting", "list", "events", "page"})
+ALONE = frozenset({"kinds", "http", "ls", "starting", "list", "events", "page", *BY_NAME})
 """The figures that are measured only with one agent."""
 TOGETHER = frozenset({"catchup"})
 """The figures that are measured only with three voters."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 WORST_RATIO = 1.10
 """The goal of `--against`: a figure of this checkout may be worse than that of the other commit by this factor."""
@@ -59,8 +60,32 @@ TWO_MACHINES = replace(
 RESPONSE_S, RUN_S = 0.8, 1.0
 """From `up` of one agent to its first API response, and to its first run."""
 
-KIND_RATIOS = {"http": 5, "https": 7, "http with a secret": 8}
+KIND_RATIOS = {"http": 1.3, "https": 7, "http with a secret": 1.5}
 """The CPU time of a run with all its processes, divided by that of `true` in the same agent."""
+
+
+@dataclass(frozen=True)
+class RequestGoals:
+    """The worst ratios to another commit for HTTP jobs. None selects the usual goal of a comparison."""
+
+    hundred_arrived: float | None = None
+    many_arrived: float | None = None
+    later_command: float | None = None
+    https_cpu: float | None = None
+    open_memory: float | None = None
+    rare_request: float | None = None
+
+
+AGAINST_PROCESSES = RequestGoals(
+    hundred_arrived=0.35, many_arrived=0.4, later_command=0.3, https_cpu=0.6, open_memory=0.5, rare_request=1.2
+)
+"""The goals against a commit that has a process for each request, such as c02ffa9b."""
+
+
+def request_goals(other_source: Path) -> RequestGoals:
+    """The goals against the commit that is checked out in `other_source`."""
+    return RequestGoals() if (other_source / "meshcron/runtime/processes/sender").is_dir() else AGAINST_PROCESSES
+
 
 MEMBERS_S, VOTERS_S = 3.0, 15.0
 """From the start of three agents until each reports three online members, and three voters."""

@@ -56,6 +56,16 @@ def rss_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES
 
 
+def tree_pss_bytes(pid: int) -> int:
+    """The memory of a process and all its descendants. A shared page is divided among the processes that map it."""
+    kib = 0
+    for member in tree(pid):
+        with suppress(FileNotFoundError, ProcessLookupError):  # it has exited
+            lines = Path(f"/proc/{member}/smaps_rollup").read_text().splitlines()
+            kib += sum(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
+    return kib * 1024
+
+
 @dataclass(frozen=True)
 class Stat:
     """The jiffies of all processors since boot."""

@@ -6,11 +6,15 @@ import os
 import ssl
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from agents import wait_until
+
+ARRIVAL_SECONDS = 120.0
 BIND = 'mount --bind "$1" "$2" && shift 2 && exec "$@"'
 
 
@@ -19,7 +23,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.last_arrival = time.time()
         self.server.requests.append((self.path[1:], self.headers.get("Authorization")))
+        self.server.responding.wait()
         self.send_response(200)
         self.send_header("Content-Length", "4")
         self.end_headers()
@@ -42,6 +48,23 @@ class Receiver(ThreadingHTTPServer):
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.requests: list[tuple[str, str | None]] = []
         """The path of each request without its first slash, and the Authorization header."""
+        self.last_arrival = 0.0
+        self.responding = threading.Event()
+        self.responding.set()
+
+    def wait_for(self, count: int) -> float:
+        """Wait until `count` requests have arrived, and return the time of the last. Raises Failed."""
+        wait_until(f"{count} requests", lambda: len(self.requests) >= count, ARRIVAL_SECONDS)
+        return self.last_arrival
+
+    @contextmanager
+    def holding(self) -> Iterator[None]:
+        """Keep the requests open. They get their responses at the end."""
+        self.responding.clear()
+        try:
+            yield
+        finally:
+            self.responding.set()
 
 
 @contextmanager
