@@ -34,8 +34,9 @@ from meshcron.core.runner.runner import Runner
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.formats.messages import Heartbeat
-from meshcron.runtime.processes import starts
+from meshcron.runtime.processes import spawner
 from meshcron.runtime.processes.host import syscalls
+from meshcron.runtime.processes.sender import submit
 from tests import short_timers
 from tests.short_timers import override
 
@@ -163,13 +164,18 @@ class AgentClocks:
 
     def _convert_for_the_kernel(self) -> None:
         """The timer of a start barrier and the start time of a process are on the kernel's boot clock."""
-        timer, start_ticks = syscalls.microsecond_timer, starts._start_ticks
+        timer, start_ticks = syscalls.microsecond_timer, spawner._start_ticks
         override(syscalls, "microsecond_timer", lambda boot_us: timer(boot_us - self.offset_ns // 1000))
-        override(starts, "_start_ticks", lambda pid, *ns: start_ticks(pid, *(one - self.offset_ns for one in ns)))
+        override(spawner, "_start_ticks", lambda pid, *ns: start_ticks(pid, *(one - self.offset_ns for one in ns)))
+        override(
+            submit,
+            "_boot_ticks",
+            lambda: (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - self.offset_ns) // spawner.TICK_NS,
+        )
 
         def start_shifted_timeout(runner: Runner, seen: Any, order: Any, event: ProcessStarted, now: Instant) -> None:
             """Only the timeout gets the agent's time. The stored start identifies the process, and must match /proc."""
-            shifted = replace(event, process_start=event.process_start + self.offset_ns // starts.TICK_NS)
+            shifted = replace(event, process_start=event.process_start + self.offset_ns // spawner.TICK_NS)
             start_timeout(runner, seen, order, shifted, now)
 
         start_timeout = Runner._start_timeout

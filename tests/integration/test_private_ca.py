@@ -26,6 +26,7 @@ from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.smtp import hand_over
 from meshcron.runtime.notify.through_apprise import send_through_apprise
+from meshcron.runtime.processes.http_context import OwnProcess
 from meshcron.runtime.processes.http_request import why_failed
 from meshcron.runtime.processes.launch import HTTP_REQUEST
 from meshcron.text.etcd_url import ledger
@@ -96,7 +97,7 @@ def command_line(url):
 
 
 def http_job(url):
-    why_failed({"url": url})
+    why_failed({"url": url}, OwnProcess())
 
 
 def http_job_program(url):

@@ -124,7 +124,7 @@ def test_a_package_without_a_licence_file_stops_the_build(tmp_path: Path) -> Non
 
 
 def test_the_bundle_reports_the_ca_file_that_it_trusts() -> None:
-    """The fork server of HTTP jobs watches the reported file, so that it stops trusting a CA that was removed."""
+    """The sender of HTTP jobs is replaced when the reported file changes, so that a removed CA is not trusted."""
     program = """
 import ssl, sys
 exec(sys.stdin.read(), vars(ssl))

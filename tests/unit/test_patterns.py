@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.runtime.processes.http_request import filled, in_json
+from meshcron.runtime.processes.http_variables import filled, in_json
 from meshcron.text import toml_text
 
 PACKAGE = Path(__file__).parents[2] / "meshcron"
@@ -49,7 +49,7 @@ def test_a_value_substituted_into_a_json_template_cannot_break_out_of_its_string
     JSON document must stay unchanged."""
     for length in range(6):
         for value in map("".join, product('"\\,:u\n', repeat=length)):
-            body = json.loads(filled(r'{"a": "\"", "text": "x${V}", "z": 1}', in_json, {"V": value}))
+            body = json.loads(filled(r'{"a": "\"", "text": "x${V}", "z": 1}', {"V": value}, in_json))
             assert {**body, "text": body["text"][0]} == {"a": '"', "text": "x", "z": 1}
 
 

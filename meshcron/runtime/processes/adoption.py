@@ -15,7 +15,8 @@ from meshcron.runtime.processes.host.table import Table, file_of, is_trampoline,
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files
-from meshcron.runtime.processes.trampoline import read_status
+from meshcron.runtime.processes.sender.record import SenderRequest
+from meshcron.runtime.processes.trampoline import Submission, read_status
 
 START_LATE_TICKS = 100
 """The tolerance, in clock ticks, by which a process's actual start time may be later than the recorded one.
@@ -86,6 +87,8 @@ class Adoptions:
         stop_mark = self._directories.stop_mark(execution_id)
         stopped = stop_mark.exists()
         process = self._find(execution_id, directory, pid, process_start) if status.code is None else None
+        if process is None and status.submission:
+            process = self._find_request(execution_id, directory, status.submission)
         if process is None:
             session = pid if stopped and not rebooted else 0  # after a reboot, the PID belongs to another process
             process = Process(execution_id, session, process_start, -1, self._open_output(directory), over=True)
@@ -98,6 +101,16 @@ class Adoptions:
             if stopped:
                 process.track_detached(stop_mark)
         self._adopted(process, started_wall_us)
+
+    def _find_request(self, execution_id: str, directory: str, submission: Submission) -> SenderRequest | None:
+        """Return the request of an execution, or None if its sender no longer holds the lock on the output."""
+        output = self._open_output(directory)
+        if not output.is_being_copied():
+            output.close()
+            return None
+        request = SenderRequest(execution_id, 0, submission.start, -1, output)
+        request.sender_pid, request.directory = submission.sender_pid, directory
+        return request
 
     def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:
         """Return the running wrapper shell of an execution, or None if it is gone.

@@ -19,6 +19,7 @@ from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.network_mounts import mount_types
 from meshcron.runtime.processes.host.syscalls import SHARED_MEMORY
+from meshcron.runtime.processes.http_variables import encoded_forms
 from meshcron.vault import Locked, Vault
 
 RUN = "/run/meshcron-jobs"
@@ -105,8 +106,6 @@ def with_encoded_forms(secrets: Opened, request: str, env: Mapping[str, str]) ->
 
     An http job sends its secrets encoded, and the response may echo the request.
     """
-    from meshcron.runtime.processes.http_request import encoded_forms  # noqa: PLC0415 - loads urllib.request
-
     forms = encoded_forms(json.loads(request).get("url", ""), env, secrets.env)
     return replace(secrets, masked=secrets.masked | {form.encode() for form in forms})
 

@@ -8,6 +8,8 @@ Executions reuse the directory and its status file (directories.py), so each app
 
 - with a start barrier (barrier.py): `waiting <execution ID> <due time, monotonic> <due time, wall>`, and then the
   claims `started` and `not_started`, of which the first counts
+- for a request in the sender (sender/), which writes the other lines in place of the trampoline:
+  `sender <execution ID> <the sender's PID> <the request's start, in clock ticks since boot>`
 - any messages of the shell, and `TERM <execution ID>` if the trampoline received that signal
 - a last line `<exit code> <execution ID>`
 """
@@ -53,7 +55,7 @@ Its arguments are the execution's directory, the working directory and the progr
 
 JOB_SCRIPT_FD = 3
 
-WAITING, STARTED, NOT_STARTED = "waiting", "started", "not_started"
+WAITING, STARTED, NOT_STARTED, SENDER = "waiting", "started", "not_started", "sender"
 
 _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
 """Signals for which no shell prints a message (see dash's jobs.c).
@@ -78,6 +80,13 @@ class Wait(Struct, frozen=True):
     """Returns how much later it has opened. That is 0 if the agent has restarted since the spawn."""
 
 
+class Submission(Struct, frozen=True):
+    """Which sender got a request, and when, in clock ticks since boot."""
+
+    sender_pid: int
+    start: int
+
+
 class StatusFile(Struct, frozen=True):
     """What one execution's wrapper shell wrote to the status file.
 
@@ -92,6 +101,8 @@ class StatusFile(Struct, frozen=True):
     """None if the process was spawned without a start barrier."""
     claim: str = ""
     """STARTED or NOT_STARTED, once the race at the barrier is decided. Without STARTED, there is no `code`."""
+    submission: Submission | None = None
+    """Set if the execution was passed to a sender, and has no `code`."""
 
     def is_interrupted(self) -> bool:
         """Whether the status suggests a power loss or a system shutdown, which sends TERM and HUP to all processes."""
@@ -151,21 +162,27 @@ def parse_status(data: bytes, execution_id: str) -> StatusFile:
     got_term = execution_id in _TERM_LINE.findall(text)
     wait, claim = None, ""
     _, found, section = text.rpartition(f"{WAITING} {execution_id} ")
-    if found and (times := _WAIT_TIMES.match(section)):
+    if found and (times := _TWO_NUMBERS.match(section)):
         text = section[times.end() :]
         wait = Wait(int(times[1]), int(times[2]))
         claim = first[1] if (first := _CLAIM_LINE.search(text)) else ""
-    parts = _END_LINE.split(_BARRIER_LINE.sub("", _TERM_LINE.sub("", text)))
+    parts = _END_LINE.split(_START_LINE.sub("", _TERM_LINE.sub("", text)))
     # parts: text, code, id, text, code, id, ..., text after the last end line
     if len(parts) >= 4 and parts[-2] == execution_id and (wait is None or claim == STARTED):
         return StatusFile(int(parts[-3]), parts[-4].strip(), got_term, wait, claim)
-    return StatusFile(None, parts[-1].strip(), got_term, wait, claim)
+    return StatusFile(None, parts[-1].strip(), got_term, wait, claim, _last_submission(text, execution_id))
+
+
+def _last_submission(text: str, execution_id: str) -> Submission | None:
+    _, found, rest = text.rpartition(f"{SENDER} {execution_id} ")
+    numbers = _TWO_NUMBERS.match(rest) if found else None
+    return Submission(int(numbers[1]), int(numbers[2])) if numbers else None
 
 
 _END_LINE = re.compile(r"^([0-9]{1,3}) ([A-Za-z0-9_-]+)\n", re.MULTILINE)
-_WAIT_TIMES = re.compile(r"([0-9]+) (-?[0-9]+)\n")
+_TWO_NUMBERS = re.compile(r"([0-9]+) (-?[0-9]+)\n")
 _CLAIM_LINE = re.compile(rf"({NOT_STARTED}|^{STARTED})\n", re.MULTILINE)
-_BARRIER_LINE = re.compile(rf"^({NOT_STARTED}|{STARTED}|{WAITING} .*)\n", re.MULTILINE)
+_START_LINE = re.compile(rf"^({NOT_STARTED}|{STARTED}|{WAITING} .*|{SENDER} .*)\n", re.MULTILINE)
 _TERM_LINE = re.compile(r"^TERM ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 

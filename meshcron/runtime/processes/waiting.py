@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import signal
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -14,9 +12,9 @@ from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.runtime.processes.barrier import boot_us, claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host.agent_limits import SHORTAGE_ERRORS
+from meshcron.runtime.processes.host.table import TICK_NS
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files
-from meshcron.runtime.processes.starts import TICK_NS
 from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, read_status
 
 CLAIM_SECONDS = 0.02
@@ -89,5 +87,4 @@ class WaitingProcesses:
             wall_us = wait.opens_wall_us + started_us - wait.opens_boot_us
             self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us, started_us))
         elif claim == NOT_STARTED and not process.over:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
+            process.end_wait()

@@ -14,13 +14,14 @@ from tests.integration.agent.real_agent import RealAgent, wait_for
 
 
 def waiting(root: Path) -> dict[str, float]:
-    """The executions whose process exists and has not claimed its start, with their due times."""
-    found = {}
+    """The executions whose process or request exists and has not claimed its start, with their due times."""
+    found, spawned = {}, set()
     for status in (path / "status" for path in list((root / "executions/open").iterdir())):
         with suppress(OSError):
-            if line := re.search(rf"waiting {status.parent.name} \d+ (\d+)\n\Z", status.read_text()):
+            if line := re.search(rf"waiting {status.parent.name} \d+ (\d+)\n(sender .*\n)?\Z", status.read_text()):
                 found[status.parent.name] = int(line[1]) / 1e6
-    spawned = set()
+                if line[2]:
+                    spawned.add(status.parent.name)
     for arguments in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
             spawned.update(re.findall(r"/open/([\w-]+)\0", arguments.read_text(errors="replace")))

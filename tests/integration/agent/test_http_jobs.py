@@ -13,7 +13,7 @@ import pytest
 from meshcron.domain.excerpts import excerpt_of
 from tests.integration.agent.http_site import agent, serving, site
 from tests.integration.agent.real_agent import ROOT, meshcron, wait_for
-from tests.integration.runtime.http_paths import ENV, FORK, PATHS, PROGRAM
+from tests.integration.runtime.http_paths import ENV, PATHS, PROGRAM
 
 __all__ = ["agent", "site"]
 
@@ -21,9 +21,6 @@ __all__ = ["agent", "site"]
 @pytest.fixture(autouse=True, params=PATHS)
 def sent_by(request, agent, site, monkeypatch):
     """Make the test's jobs take one path, and check that the requests to `site` came that way."""
-    if request.param == FORK:
-        outcome(agent, url=site.url)
-        site.asked.clear()
     monkeypatch.setattr(agent, "add", partial(agent.add, env=ENV[request.param]))
     site.traces = True
     yield request.param
@@ -86,14 +83,14 @@ def test_the_authorization_header_is_dropped_on_a_redirect_to_another_server(age
     assert other.asked == [("GET", "/end", None, "")]
 
 
-def test_a_hanging_http_job_can_be_killed_and_hides_its_password_from_ps(agent, site):
+def test_a_hanging_http_job_can_be_killed_and_hides_its_password_from_ps(agent, site, sent_by):
     """The password in the URL appears in no process's command line. The server never responds, and receives only one
     request."""
     agent.add("hangs", "", executor="http", executor_config={"url": site.url.replace("//", "//me:sesame@") + "/hang"})
     run_id = agent.client("POST", "/v1/jobs/hangs").headers["X-Meshcron-Run"]
     wait_for(lambda: site.asked)
     lines = str([one.as_dict(["cmdline"]) for one in psutil.Process(agent.process.pid).children(recursive=True)])
-    assert "http_request.py" in lines
+    assert ("http_request.py" if sent_by == PROGRAM else "sender.program") in lines
     assert "sesame" not in lines
     agent.call("POST", f"/v1/runs/{run_id}/kill")
     wait_for(lambda: agent.executions("hangs")[-1]["status"] == "killed")

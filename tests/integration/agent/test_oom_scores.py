@@ -8,7 +8,7 @@ import pytest
 from tests.fake_engine import fake_engine
 from tests.integration.agent.http_site import site
 from tests.integration.agent.real_agent import RealAgent, wait_for
-from tests.integration.runtime.http_paths import ENV, FORK, PATHS, is_fork
+from tests.integration.runtime.http_paths import ENV, PATHS, SENDER, is_sender
 from tests.oom_scores import SHOW_SCORE, assert_is_job_score, score_of
 from tests.users import OTHER_USER
 
@@ -56,10 +56,9 @@ def test_an_only_if_check_has_the_score_of_jobs(agent, tmp_path):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_the_sender_of_an_http_request_has_the_score_of_jobs(agent, site, path):
-    output_of(agent, f"before-{path}", "", executor="http", executor_config={"url": site.url})
     agent.add(path, "", executor="http", executor_config={"url": f"{site.url}/held"}, env=ENV[path])
     agent.call("POST", f"/v1/jobs/{path}")
-    wait_for(lambda: len(site.asked) == 2)
+    wait_for(lambda: site.asked)
     [sender] = {one.pid for one in psutil.net_connections("tcp4") if one.pid and one.raddr == site.server_address}
-    assert is_fork(psutil.Process(sender)) == (path == FORK)
+    assert is_sender(psutil.Process(sender)) == (path == SENDER)
     assert_is_job_score(score_of(sender), agent.process.pid)

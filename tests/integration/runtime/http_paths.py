@@ -1,34 +1,70 @@
-"""The two paths of an http job's request: the ordinary program, and a sender of the fork server."""
+"""The two paths of an http job's request: a process of its own, and the sender."""
 
 from __future__ import annotations
 
+import json
 import os
-from contextlib import suppress
+import subprocess
+import tempfile
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import psutil
 
-PROGRAM, FORK = PATHS = "program", "fork"
+from meshcron.runtime.processes.launch import HTTP_REQUEST, Plan
+from meshcron.runtime.processes.sender.client import Senders
+from meshcron.runtime.processes.sender.submit import submit
 
-ENV = {PROGRAM: {"SSL_UNUSED": "1"}, FORK: {}}
-"""The variables with which a job takes each path, if another http job has just run."""
+PROGRAM, SENDER = PATHS = "program", "sender"
+
+ENV = {PROGRAM: {"SSL_UNUSED": "1"}, SENDER: {}}
+"""The variables with which a job takes each path."""
 
 
-def is_fork(process: psutil.Process) -> bool:
-    """Whether this is a fork server or one of its senders."""
+def is_sender(process: psutil.Process) -> bool:
     with suppress(psutil.Error):
-        return "forks.server import" in " ".join(process.cmdline())
+        return "sender.program import" in " ".join(process.cmdline())
     return False
 
 
-def forks_of(pid: int) -> list[psutil.Process]:
-    """The fork server of an agent, and the senders that have lost theirs."""
-    return [child for child in psutil.Process(pid).children() if is_fork(child)]
+def senders_of(pid: int) -> list[psutil.Process]:
+    """The current sender of an agent, and the retired ones that still have requests."""
+    return [child for child in psutil.Process(pid).children() if is_sender(child)]
 
 
 def path_of(port: int) -> str:
     """The path of the descendant of this process that is connected from `port`."""
     for process in psutil.Process(os.getpid()).children(recursive=True):
         with suppress(psutil.Error):
-            if "-S" in process.cmdline() and any(one.laddr.port == port for one in process.net_connections("tcp4")):
-                return FORK if is_fork(process) else PROGRAM
+            ports = [connection.laddr.port for connection in process.net_connections("tcp4")]
+            if port in ports and "-S" in process.cmdline():
+                return SENDER if is_sender(process) else PROGRAM
     return "unknown"
+
+
+@contextmanager
+def sending(path: str):
+    """Yield a function that sends a request on one path, without an agent. It returns the exit code and the output."""
+
+    def send_by_program(config, env):
+        done = subprocess.run(
+            HTTP_REQUEST, input=json.dumps(config), env=env, text=True, capture_output=True, check=False
+        )
+        assert not done.stderr
+        return done.returncode, done.stdout
+
+    def send_by_sender(config, env):
+        with tempfile.TemporaryDirectory() as directory:
+            (output := Path(directory, "output")).touch()
+            plan = Plan([], env, b"", json.dumps(config).encode(), os.geteuid(), None, b"")
+            with os.fdopen(submit(plan, directory, senders, int).control) as control:
+                return int(control.read().split()[0]), output.read_text()
+
+    senders = Senders()
+    try:
+        yield send_by_sender if path == SENDER else send_by_program
+    finally:
+        if sender := senders.current:
+            senders.retire()
+            with suppress(ChildProcessError):
+                os.waitpid(sender.pid, 0)

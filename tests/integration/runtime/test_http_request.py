@@ -1,9 +1,10 @@
-"""The program that sends the request of an http job, against a server on loopback."""
+"""The request of an http job, on both paths, against a server on loopback."""
 
 from __future__ import annotations
 
 import base64
 import json
+import os
 import ssl
 import subprocess
 import sys
@@ -14,8 +15,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 
-from meshcron.runtime.processes import http_request
-from meshcron.runtime.processes.http_request import why_failed
+from meshcron.runtime.processes import http_context, http_request
+from tests.integration.runtime.http_paths import PATHS, PROGRAM, SENDER, sending
 
 FORM, JSON = "application/x-www-form-urlencoded", "application/json"
 
@@ -49,14 +50,22 @@ def no_proxy(monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
 
 
-@pytest.fixture(scope="module")
-def send():
+def why_failed(config):
+    return http_request.why_failed(config, http_context.OwnProcess())
+
+
+@pytest.fixture(scope="module", params=PATHS)
+def send(request):
     """Sends a POST and returns what the server received. HOST in the URL is the server."""
-    with serving() as server:
+    with serving() as server, sending(SENDER) as send_by_sender:
 
         def post(url="http://HOST/", headers=(), body=""):
             url = url.replace("HOST", server.host)
-            assert why_failed({"method": "POST", "url": url, "headers": json.dumps(headers), "body": body}) is None
+            config = {"method": "POST", "url": url, "headers": json.dumps(headers), "body": body}
+            if request.param == SENDER:
+                assert send_by_sender(config, dict(os.environ))[0] == 0
+            else:
+                assert why_failed(config) is None
             return server.last
 
         post.host = server.host
@@ -80,10 +89,11 @@ def test_the_default_content_type_depends_on_the_body(send, monkeypatch, body, h
     assert send(body=body, headers=headers).headers.get_all("Content-Type") == [media_type]
 
 
+@pytest.mark.parametrize("send", [PROGRAM], indirect=True)
 @pytest.mark.parametrize("url", ["http://HOST/", "${URL}"])
 def test_plain_http_loads_no_certificates(send, monkeypatch, url):
     monkeypatch.setenv("URL", f"http://{send.host}/")
-    monkeypatch.setattr(http_request, "client_context", lambda **_: pytest.fail("the CAs were loaded"))
+    monkeypatch.setattr(http_context, "client_context", lambda **_: pytest.fail("the CAs were loaded"))
     assert send(url).path == "/"
 
 
@@ -92,6 +102,7 @@ def test_a_host_name_with_an_empty_label_is_reported_as_invalid():
     assert "the URL or a header is not valid" in why_failed({"method": "GET", "url": "http://shop..invalid/"})
 
 
+@pytest.mark.parametrize("send", [PROGRAM], indirect=True)
 def test_the_program_runs_as_the_script_that_an_older_agent_starts(send):
     request = json.dumps({"method": "POST", "url": f"http://{send.host}/"})
     output = subprocess.check_output([sys.executable, "-I", "-S", http_request.__file__], input=request, text=True)

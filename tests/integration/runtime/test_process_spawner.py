@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from meshcron.domain.model import Launch, Limits
-from meshcron.runtime.processes import starts as process_spawner
+from meshcron.runtime.processes import spawner as process_spawner
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
-from meshcron.runtime.processes.starts import Outcome, Spawned, Spawner
+from meshcron.runtime.processes.spawner import Outcome, Spawned, Spawner
 
 STARTS = 60
 

@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from meshcron.core.events import ProcessCancelled, ProcessLost
-from meshcron.runtime.processes import barrier, starts
+from meshcron.runtime.processes import barrier, spawner, starts
 from meshcron.runtime.processes.host import syscalls
 from tests.integration.runtime.job_processes import alive, written
 from tests.integration.runtime.job_processes import barrier as due_in
@@ -53,7 +53,7 @@ def test_jobs_run_and_can_be_killed_without_recent_system_calls(play, old_glibc,
     play(scenario)
 
 
-@pytest.mark.parametrize(("owner", "name"), [(barrier.Barriers, "join"), (starts.Planner, "plan"), (starts, "spawn")])
+@pytest.mark.parametrize(("owner", "name"), [(barrier.Barriers, "join"), (starts.Planner, "plan"), (spawner, "spawn")])
 def test_a_job_can_still_start_normally_if_spawning_its_process_early_has_failed(
     play, monkeypatch, tmp_path, owner, name
 ):
@@ -73,8 +73,8 @@ def test_a_job_can_still_start_normally_if_spawning_its_process_early_has_failed
 def test_an_exception_in_a_spawn_thread_marks_the_execution_as_lost_and_later_jobs_run(play, monkeypatch):
     async def scenario(stage):
         with monkeypatch.context() as patched:
-            patched.setattr(starts, "spawn", lambda plan, directory: 1 / 0)
-            for number in range(starts.THREADS):
+            patched.setattr(spawner, "spawn", lambda plan, directory: 1 / 0)
+            for number in range(spawner.THREADS):
                 stage.launch("true", f"broken{number}")
                 assert "ZeroDivisionError" in repr(await stage.event(ProcessLost, f"broken{number}"))
         assert await stage.output("echo runs") == "runs\n"

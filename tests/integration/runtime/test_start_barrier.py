@@ -310,7 +310,7 @@ def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play, path: 
 
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             config = json.dumps({"url": f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", "method": "GET"})
-            stage.launch("", "late", executor="http", payload=config, barrier=barrier(0.1, 0.05))
+            stage.launch("", "late", executor="http", payload=config, env=ENV[path], barrier=barrier(0.1, 0.05))
             await stage.event(ProcessCancelled, "late")
             await stage.output("", executor="http", payload=config, env=ENV[path], barrier=(at := barrier(0.8)))
         assert paths == [path]

@@ -25,6 +25,10 @@ _READ_BYTES = 4096
 """A read size that is enough for any /proc/PID/stat."""
 
 
+TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+"""The unit of a process's start time (proc(5), field 22)."""
+
+
 class ProcessStat(Struct, frozen=True):
     """The part of /proc/PID/stat (proc(5)) that is used here. `start` is in clock ticks since boot."""
 

@@ -18,7 +18,8 @@ from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools,
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.spawn import Copier
-from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX, Outcome, Spawned, Starts
+from meshcron.runtime.processes.spawner import Outcome, Spawned
+from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX, Starts
 
 PID = 5_000_000
 """Above any pid that the kernel gives."""

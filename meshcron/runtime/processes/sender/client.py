@@ -1,0 +1,165 @@
+"""The agent's side of the sender: starts it on demand, and passes requests to it."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+import socket
+import sys
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import structlog
+
+from meshcron.domain.model import Launch
+from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
+from meshcron.runtime.processes.host.oom import OOM_SCORES
+
+IDLE_SECONDS = 90.0
+"""The sender exits after this time without a request. So a job of every minute keeps it."""
+
+LIFETIME_SECONDS = 600.0
+"""An older sender gets no more requests, so that its memory is returned, and every change of a file takes effect."""
+
+START_SECONDS = 20.0
+"""The time limit for the start of a sender."""
+
+RETRY_SECONDS = 90.0
+"""How long jobs start their own processes after a sender has failed to start."""
+
+QUEUE_BYTES = 1024 * 1024
+"""The requested size of the socket's buffer. Linux's default maximum holds about 550 requests."""
+
+GREETING_BYTES_MAX = 64 * 1024
+
+PACKAGE = Path(__file__).parents[3]
+
+SOURCES = (
+    "tls.py",
+    "runtime/processes/mask_output.py",
+    *(f"runtime/processes/http_{name}.py" for name in ("connections", "context", "request", "variables")),
+    *(f"runtime/processes/sender/{name}.py" for name in ("program", "request", "searches")),
+)
+"""The sender's code, relative to PACKAGE."""
+
+_START = f"import sys; sys.path.append(sys.argv[1]); from {__package__}.program import main; main(float(sys.argv[2]))"
+
+_READ_BY_LIBRARIES = re.compile(r"(SSL|OPENSSL|LD_|RES_|RESOLV_|GLIBC_).*|LOCALDOMAIN|HOSTALIASES")
+"""Variables that OpenSSL, the loader and the resolver read for a whole process."""
+
+_log = structlog.get_logger(__name__)
+
+
+def can_share(launch: Launch, env: Mapping[str, str]) -> bool:
+    """Whether the sender would do the same as a process of its own, for an http job of the agent's user."""
+    if launch.nice or launch.limits.processes or launch.limits.memory_bytes:
+        return False
+    has_files, needs_shell = 'File":' in launch.payload, "${PWD}" in launch.payload
+    return not (has_files or needs_shell or any(map(_READ_BY_LIBRARIES.fullmatch, env)))
+
+
+def _read_sources() -> list[bytes]:
+    """Read the sender's code. Returns [] if a file cannot be read."""
+    try:
+        return [(PACKAGE / name).read_bytes() for name in SOURCES]
+    except OSError:
+        return []
+
+
+def _versions(paths: Iterable[str]) -> list[tuple[int, ...]]:
+    """Return a value that changes when one of the files is written, replaced, created or deleted."""
+    versions: list[tuple[int, ...]] = []
+    for path in paths:
+        try:
+            stat = os.stat(path)  # noqa: PTH116 - a hot path
+            versions.append((stat.st_dev, stat.st_ino, stat.st_size, stat.st_ctime_ns))
+        except OSError:
+            versions.append(())
+    return versions
+
+
+class Sender:
+    """One sender process. After `close`, or the agent's death, it finishes its requests and exits."""
+
+    def __init__(self) -> None:
+        """Start the process, and wait for its greeting, which lists the files that it depends on.
+
+        Raises OSError or ValueError.
+        """
+        with ExitStack() as on_error:
+            self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            on_error.enter_context(self._socket)
+            with theirs, FileActions() as actions:
+                actions.dup2(theirs.fileno(), 0)
+                for number in (1, 2):
+                    actions.open(number, os.devnull, os.O_WRONLY, 0)
+                argv = [sys.executable, "-I", "-S", "-c", _START, str(PACKAGE.parent), str(IDLE_SECONDS)]
+                self.pid = posix_spawn(OOM_SCORES.as_job(argv), (), actions)
+            self._socket.settimeout(START_SECONDS)
+            greeting = self._socket.recv(GREETING_BYTES_MAX)
+            if not greeting:
+                raise ChildProcessError("it has exited at its start")
+            self._files: list[str] = json.loads(greeting)
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, QUEUE_BYTES)
+            self._socket.setblocking(False)
+            on_error.pop_all()
+        self._versions = _versions(self._files)
+        self._started_at = time.monotonic()
+
+    def is_usable(self) -> bool:
+        """Whether it still takes requests, is young enough, and depends on no file that has changed."""
+        try:
+            self._socket.recv(1)  # it sends nothing more, so this succeeds only at the end of the stream
+        except BlockingIOError:
+            return time.monotonic() - self._started_at < LIFETIME_SECONDS and _versions(self._files) == self._versions
+        except ConnectionError:
+            pass
+        return False
+
+    def submit(self, directory: str, fds: Sequence[int]) -> None:
+        """Queue a request; see `request.Request` for its descriptors. Raises OSError, and then nothing is sent.
+
+        The error is a ConnectionError if the sender has retired or died, and a BlockingIOError if its queue is full.
+        """
+        socket.send_fds(self._socket, [os.fsencode(directory)], fds)
+
+    def close(self) -> None:
+        """Give it no more requests."""
+        self._socket.close()
+
+
+class Senders:
+    """Provides the current sender. Only one thread uses this."""
+
+    def __init__(self) -> None:
+        self._sources = _read_sources()
+        self.current: Sender | None = None
+        self._failed_at = -math.inf
+
+    def acquire(self) -> Sender | None:
+        """Return the sender, after starting one if necessary. Returns None if there can be none."""
+        if self.current and not self.current.is_usable():
+            self.retire()
+        if self.current is None and time.monotonic() - self._failed_at >= RETRY_SECONDS and self._has_own_code():
+            try:
+                self.current = Sender()
+            except (OSError, ValueError) as error:
+                self._failed_at = time.monotonic()
+                _log.warning("cannot start the sender of HTTP jobs, so each starts its own process", why=str(error))
+            if not self._has_own_code():  # the files have changed during its start
+                self.retire()
+        return self.current
+
+    def retire(self) -> None:
+        """Let the current sender finish its requests, and exit."""
+        if self.current:
+            self.current.close()
+            self.current = None
+
+    def _has_own_code(self) -> bool:
+        """Whether the sender's files are still those of the agent's start. After an upgrade, they are not."""
+        return bool(self._sources) and _read_sources() == self._sources
