@@ -261,7 +261,7 @@ def test_a_sender_is_not_used_if_its_files_change_during_its_start(play, site, m
 def test_the_check_for_an_upgrade_covers_all_code_of_the_sender():
     show = "print(*(module.__file__ for name, module in sys.modules.items() if name.startswith('meshcron')))"
     command = [sys.executable, "-I", "-S", "-c", client._START.replace("main(float(sys.argv[2]))", show)]
-    files = subprocess.check_output([*command, client.PACKAGE.parent], text=True).split()
+    files = subprocess.check_output([*command, client.PACKAGE.parent, "0", ""], text=True).split()
     assert {file for file in files if "__init__" not in file} == {str(client.PACKAGE / name) for name in client.SOURCES}
 
 

@@ -46,7 +46,11 @@ SOURCES = (
 )
 """The sender's code, relative to PACKAGE."""
 
-_START = f"import sys; sys.path.append(sys.argv[1]); from {__package__}.program import main; main(float(sys.argv[2]))"
+_START = (
+    "import sys; sys.path.append(sys.argv[1]); sys.executable = sys.argv[3]; "
+    f"from {__package__}.program import main; main(float(sys.argv[2]))"
+)
+"""The spare Python must be started through its wrapper. With -S, it would take its bare interpreter for itself."""
 
 _READ_BY_LIBRARIES = re.compile(r"(SSL|OPENSSL|LD_|RES_|RESOLV_|GLIBC_).*|LOCALDOMAIN|HOSTALIASES")
 """Variables that OpenSSL, the loader and the resolver read for a whole process."""
@@ -97,7 +101,8 @@ class Sender:
                 actions.dup2(theirs.fileno(), 0)
                 for number in (1, 2):
                     actions.open(number, os.devnull, os.O_WRONLY, 0)
-                argv = [sys.executable, "-I", "-S", "-c", _START, str(PACKAGE.parent), str(IDLE_SECONDS)]
+                arguments = [str(PACKAGE.parent), str(IDLE_SECONDS), sys.executable]
+                argv = [sys.executable, "-I", "-S", "-c", _START, *arguments]
                 self.pid = posix_spawn(OOM_SCORES.as_job(argv), (), actions)
             self._socket.settimeout(START_SECONDS)
             greeting = self._socket.recv(GREETING_BYTES_MAX)

@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 
 BUSY_SECONDS = 0.1
 """If no process has become free for this long, another is started. So a slow pattern delays others only this much."""
@@ -68,8 +68,10 @@ class SearchProcess:
 
     def search(self, pattern: str, text: str) -> tuple[bool, float]:
         """Return whether the pattern matches, and the CPU time in seconds. Raises OSError if the process has died."""
-        self._socket.sendall(marshal.dumps((pattern, text)))
-        words = self._socket.recv(64).split()
+        words = []
+        with suppress(ConnectionError):
+            self._socket.sendall(marshal.dumps((pattern, text)))
+            words = self._socket.recv(64).split()
         if not words:
             raise ChildProcessError("the search process has died")
         return words[0] == b"1", float(words[1])
