@@ -15,6 +15,7 @@ from tests.programs import needs
 from tests.systemd import http_jobs, layers
 from tests.systemd.artifacts import check_scripts
 from tests.systemd.busybox import BusyBox
+from tests.systemd.http_jobs import SYSTEM_CAS
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -22,7 +23,6 @@ HOME = "/usr/local/meshcron"
 PYTHON = f"{HOME}/current/python/bin/python3"
 BOOT_LINE = f"{HOME}/current/meshcron service start"
 LONG = "meshcron add long @yearly -- 'touch /root/began; until [ -e /root/end ]; do sleep 1; done'"
-SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
 TRACES = "find /usr /etc /var/lib /var/log /run -name '*meshcron*' -prune -print"
 
 
@@ -109,7 +109,7 @@ def test_bundle_installs_upgrades_and_uninstalls_with_systemd(debian):
     debian.run(f"cp {SYSTEM_CAS} cas.pem && cat cert.pem >>{SYSTEM_CAS}")
     debian.run(f"meshcron run get --wait && {apprise}")
     debian.run(f"cp cas.pem {SYSTEM_CAS}")
-    assert debian.run(http_jobs.FORKS) == "1\n"  # it has loaded the removed certificate
+    assert len(http_jobs.senders(debian)) == 1  # it has loaded the removed certificate
     assert debian.attempt("meshcron run get --wait").returncode == 1
 
     check_upgrade(debian, f"{LONG} && meshcron run long")
@@ -213,13 +213,13 @@ def test_bundle_restores_a_backup_without_systemd(machines, archive):
         nas.run("meshcron run kept --wait")
 
 
-def test_bundle_forks_http_jobs_with_systemd(debian):
+def test_bundle_uses_the_sender_with_systemd(debian):
     debian.run("'my bundle/meshcron' install")
     http_jobs.check_restart(debian, debian, "systemctl restart meshcron")
 
 
-def test_bundle_forks_http_jobs_with_busybox_on_an_old_kernel(machines, archive):
-    # The fork server needs OpenSSL, which does without `getrandom` only if the kernel also reports an old version.
+def test_bundle_uses_the_sender_with_busybox_on_an_old_kernel(machines, archive):
+    # The sender needs OpenSSL, which does without `getrandom` only if the kernel also reports an old version.
     with BusyBox(machines, "amd64", "--getrandom") as nas:
         shutil.copy(archive("amd64"), nas.disk / "bundle.tar.gz")
         unpack(nas)

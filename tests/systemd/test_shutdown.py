@@ -98,17 +98,17 @@ def test_a_shutdown_ends_a_job_before_the_file_systems_are_unmounted(service):
     assert service.result() == [RESTARTED]
 
 
-def test_a_forked_http_request_outlives_a_restart_of_the_service(service):
+def test_an_http_request_outlives_a_restart_of_the_service(service):
     http_jobs.check_restart(service.machine, service, f"{service.systemctl} restart meshcron")
 
 
-def test_a_shutdown_interrupts_a_forked_http_request_and_is_not_delayed_by_the_fork_server(service):
+def test_a_shutdown_interrupts_an_http_request_and_is_not_delayed_by_the_sender(service):
     http_jobs.hold_request(service.machine, service)
     service.shut_down()
     service.machine.boot()
     assert service.result("held") == [RESTARTED]
-    journal = service.machine.run("journalctl --no-pager | grep 'meshcron.service: '; true")
-    assert ("timed out" in journal, "Consumed" in journal or "Deactivated" in journal) == (False, True)
+    journal = service.machine.run("journalctl --no-pager | grep -F meshcron.service; true")
+    assert ("timed out" in journal, "Stopped meshcron.service" in journal) == (False, True), journal
 
 
 @pytest.fixture
