@@ -137,3 +137,10 @@ def test_the_encoded_forms_of_a_secret_are_masked(agent, site, value):
     agent.add("echo", "", executor="http", executor_config=config, secrets=["PW"])
     agent.call("POST", "/v1/jobs/echo?wait=20")
     assert agent.executions("echo")[-1]["output"] == 'HTTP 200 OK\nPOST /echo/***?pw=*** Basic *** {"pw": "***"}\n'
+
+
+def test_a_secret_as_a_file_does_not_change_the_path_of_a_request(agent, site):
+    agent.call("PUT", "/v1/secrets/UNUSED", {"value": "open-sesame"})
+    agent.add("file", "", executor="http", executor_config={"url": site.url}, secrets={"UNUSED": "file"})
+    agent.call("POST", "/v1/jobs/file?wait=20")
+    assert agent.executions("file")[-1]["status"] == "success"

@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch, Limits
-from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.launch import RunAsPolicy, can_share
 from meshcron.runtime.processes.sender import client, record
 from tests.integration.agent.http_site import serving, site
 from tests.integration.runtime.http_paths import PROGRAM, SENDER
@@ -54,7 +54,7 @@ def test_the_sender_starts_with_the_first_request_and_exits_when_idle(play, site
 )
 def test_a_job_that_the_sender_would_run_differently_gets_its_own_process(fields, name, is_shared):
     plain = {"shell": True, "env": {}, "cwd": "", "run_as_user": "", "payload": "{}", "nice": 0, "limits": Limits()}
-    assert client.can_share(Launch(execution_id="a", command="", **plain | fields), {name: "1"}) == is_shared
+    assert can_share(Launch(execution_id="a", command="", **plain | fields), {name: "1"}) == is_shared
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root: only root can become another user")

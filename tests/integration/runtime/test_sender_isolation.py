@@ -27,7 +27,7 @@ ENDLESS_PATTERN, ENDLESS_PATH = "(a+)+b$", "/letters"
 RESPONSES = {
     "/endless": (OK + b"\r\n", b"x" * MIB),
     "/chunks": (OK + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n" * 1000),
-    "/continue": (b"", b"HTTP/1.1 100 Continue\r\n\r\n" * 1000),
+    "/interim": (b"", b"HTTP/1.1 102 Processing\r\n\r\n" * 1000),
     "/slow": (OK + b"\r\n", b"x"),
 }
 """For each path, the beginning of the response, and what is repeated without an end."""
@@ -106,6 +106,19 @@ def test_a_response_without_an_end_holds_up_no_other_request(play, site, trouble
         await stage.until(lambda: trouble.disconnected.is_set() and sender.num_threads() == 1)
         assert peak_bytes(sender) < before + 16 * MIB
 
+    play(scenario)
+
+
+def test_a_stopped_request_writes_nothing_about_its_broken_connection(play, site, monkeypatch):
+    async def scenario(stage):
+        await submit(stage, f"{site.url}/held")
+        await stage.until(lambda: site.asked)
+        stage.processes.signal("a", force=False)
+        assert (await stage.ended()).output_tail == ""
+
+    # The main thread pauses between the end of the connection and that of the output.
+    pause = "import os, time; dup2 = os.dup2; os.dup2 = lambda *fds, **rest: time.sleep(0.1) or dup2(*fds, **rest); "
+    monkeypatch.setattr(client, "_START", pause + client._START)
     play(scenario)
 
 

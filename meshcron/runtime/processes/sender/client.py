@@ -5,17 +5,15 @@ from __future__ import annotations
 import json
 import math
 import os
-import re
 import socket
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import structlog
 
-from meshcron.domain.model import Launch
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
 from meshcron.runtime.processes.host.oom import OOM_SCORES
 
@@ -52,18 +50,7 @@ _START = (
 )
 """The spare Python must be started through its wrapper. With -S, it would take its bare interpreter for itself."""
 
-_READ_BY_LIBRARIES = re.compile(r"(SSL|OPENSSL|LD_|RES_|RESOLV_|GLIBC_).*|LOCALDOMAIN|HOSTALIASES")
-"""Variables that OpenSSL, the loader and the resolver read for a whole process."""
-
 _log = structlog.get_logger(__name__)
-
-
-def can_share(launch: Launch, env: Mapping[str, str]) -> bool:
-    """Whether the sender would do the same as a process of its own, for an http job of the agent's user."""
-    if launch.nice or launch.limits.processes or launch.limits.memory_bytes:
-        return False
-    has_files, needs_shell = 'File":' in launch.payload, "${PWD}" in launch.payload
-    return not (has_files or needs_shell or any(map(_READ_BY_LIBRARIES.fullmatch, env)))
 
 
 def _read_sources() -> list[bytes]:

@@ -159,7 +159,7 @@ class Request(RequestContext):
 
     def _append(self, data: bytes) -> None:
         with suppress(OSError):  # if the disk is full, the rest is lost, as for any job
-            while data:
+            while data and self.is_open:
                 data = data[os.write(self._output, data) :]
 
     def load_system_tls(self) -> ssl.SSLContext:

@@ -5,7 +5,7 @@ pattern would block every request. Starting Python costs many times a request, s
 """
 
 import fcntl
-import marshal
+import json
 import os
 import signal
 import socket
@@ -24,15 +24,13 @@ IDLE_MAX = 2
 METACHARACTERS = frozenset(".^$*+?{[\\|(")
 
 _PROGRAM = """\
-import marshal, os, re, time
+import json, os, re, time
 os.setsid()
-requests = open(0, "rb")
-while requests.peek():
-    pattern, text = marshal.load(requests)
+for line in open(0, "rb"):
+    pattern, text = json.loads(line)
     before = time.process_time()
     is_found = re.search(pattern, text) is not None
     os.write(0, b"%d %f" % (is_found, time.process_time() - before))
-    del text
 """
 """Its own session gives it the processor share of one job, instead of a part of the sender's."""
 
@@ -70,7 +68,7 @@ class SearchProcess:
         """Return whether the pattern matches, and the CPU time in seconds. Raises OSError if the process has died."""
         words = []
         with suppress(ConnectionError):
-            self._socket.sendall(marshal.dumps((pattern, text)))
+            self._socket.sendall(json.dumps((pattern, text)).encode() + b"\n")
             words = self._socket.recv(64).split()
         if not words:
             raise ChildProcessError("the search process has died")
