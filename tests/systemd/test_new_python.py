@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.systemd import engines, layers, spare_jobs
+from tests.systemd import engines, http_jobs, layers, spare_jobs
 from tests.systemd.clusters import INSTALL, online
 from tests.systemd.container_jobs import add, result
 from tests.systemd.spare_jobs import PID, REMOVE, REPLACE
@@ -70,6 +70,16 @@ def test_a_member_of_a_cluster_runs_container_jobs_on_its_spare_python(machines)
     add(second, "hung", "--container db --timeout 5s", "sleep 1001")
     first.run("meshcron run dump --wait && meshcron run hung")
     assert (second.run("cat /root/dump"), result(first, "hung")[0]) == ("rows\n", "timeout")
+
+
+def test_the_sender_works_on_the_spare_python(machines):
+    """The system also loses a library without which the old interpreter cannot start."""
+    machine = machines.add(*machines.package_layers, layers.newer_python())
+    machine.run(f"{INSTALL} && {REPLACE} && {REMOVE} /usr/lib/*/libexpat.so*")
+    spare_jobs.wait_for_spare(machine)
+    http_jobs.check_restart(machine, machine, "systemctl restart meshcron")
+    [sender] = http_jobs.senders(machine)
+    assert SPARE in machine.run(f"cat /proc/{sender}/cmdline")
 
 
 def test_an_installation_with_uv_has_a_spare_python(machines):
