@@ -7,7 +7,6 @@ import ssl
 import struct
 import threading
 import time
-import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
@@ -67,6 +66,8 @@ class Request(RequestContext):
         try:
             code = run_request(self._read_job(), self)
         except Exception:  # noqa: BLE001 - as the interpreter would do in a process of its own
+            import traceback  # noqa: PLC0415 - it would slow down the start
+
             self._append(self._masker.masked(traceback.format_exc().encode(errors="backslashreplace")))
             code = 1
         self._finish(code, time.thread_time() + self._search_seconds)
