@@ -1,4 +1,4 @@
-"""Reads and writes YAML for jobs. Reading follows YAML 1.2 and records the line of each key.
+"""Reads YAML for jobs. It follows YAML 1.2, and records the line of each key.
 
 PyYAML follows YAML 1.1, where `yes` is a boolean and `07:00` is a number. So PyYAML only parses the structure, and this
 module decides what an unquoted value means.
@@ -65,10 +65,9 @@ _FLOAT = re.compile(r"[-+]?(\.[0-9]{1,30}|[0-9]{1,30}(\.[0-9]{0,30})?)([eE][-+]?
 _LINE_BREAK = re.compile(r"\r\n|[\r\n\x85\u2028\u2029]")
 _GLUED_COMMENT = re.compile(r"[ \t]+(#[^\s#].*)")
 _SYNTAX_AS_VALUE = re.compile(r"[ -]*[\w.]+: +([\[{\"'>|])")
-_STRING = "tag:yaml.org,2002:str"
+STRING_TAG = "tag:yaml.org,2002:str"
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
 Lines = dict[str, int]
 
@@ -234,7 +233,7 @@ class _Reader:
 
 def _scalar(node: Any, *, as_text: bool) -> Any:
     text = str(node.value)
-    if node.style or node.tag == _STRING:
+    if node.style or node.tag == STRING_TAG:
         return text
     if _NULL.fullmatch(text):
         return None
@@ -245,26 +244,3 @@ def _scalar(node: Any, *, as_text: bool) -> Any:
     if _INT.fullmatch(text):
         return int(text)
     return float(text) if _FLOAT.fullmatch(text) else text
-
-
-def _text(dumper: Any, text: str) -> yaml.ScalarNode:
-    """Represent a multi-line string as a `|` block.
-
-    Trailing empty lines need quotes, because they would end the document.
-    """
-    style = '"' if re.search(r"(^|\n)\n\Z|[\x85\u2028\u2029]", text) else "|" if "\n" in text else None
-    node: yaml.ScalarNode = dumper.represent_scalar(_STRING, text, style=style)
-    return node
-
-
-class _OurDumper(_Dumper):  # type: ignore[misc] # chosen above
-    """A YAML dumper that writes multi-line strings as readable blocks."""
-
-
-_OurDumper.add_representer(str, _text)
-
-
-def write(value: object) -> str:
-    """Serialize a value as YAML. The output is deterministic."""
-    text: str = yaml.dump(value, Dumper=_OurDumper, sort_keys=False, allow_unicode=True, width=10**6)
-    return text

@@ -24,7 +24,7 @@ from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
 from meshcron.cli.jobs.restore_hint import restorable
 from meshcron.domain.constants import IMPORT_SOURCES
 from meshcron.domain.model import JOB_BYTES_MAX
-from meshcron.text import yaml_text
+from meshcron.text import yaml_writer
 from meshcron.text.differences import differences, value_text
 from meshcron.text.times import NEVER
 
@@ -74,7 +74,7 @@ def _yaml(jobs: Sequence[Job]) -> str:
     """A list, with an empty line between two jobs."""
     if not jobs:
         return "jobs: []\n"
-    return "jobs:\n" + "\n".join(yaml_text.write([job]) for job in jobs)
+    return "jobs:\n" + "\n".join(yaml_writer.write([job]) for job in jobs)
 
 
 @click.command(epilog=EXAMPLES)
@@ -394,7 +394,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
     except ApiFailure as error:
         raise with_nearest(client, name, error) from None
     [job] = client.get(url_path("export"), {"name": [name]})
-    text = first = EDIT_HEAD.format(name=name) + yaml_text.write(job)
+    text = first = EDIT_HEAD.format(name=name) + yaml_writer.write(job)
     while True:
         text = click.edit(text, extension=".yaml", require_save=False) or first
         if text == first:

@@ -31,9 +31,9 @@ def written(job: Job) -> str:
 
 
 def _write(value: object) -> str:
-    from meshcron.text import yaml_text  # noqa: PLC0415 - PyYAML takes 1 MiB, and most agents never show a form
+    from meshcron.text import yaml_writer  # noqa: PLC0415 - PyYAML takes 1 MiB, and most agents never show a form
 
-    return yaml_text.write(value)
+    return yaml_writer.write(value)
 
 
 def read(text: str, stored: Job) -> Job:

@@ -15,7 +15,7 @@ from meshcron.errors import MeshcronError
 from meshcron.service.advice import exit_codes
 from meshcron.service.schema import bodies, forms, views
 from meshcron.service.schema.job_files import compact
-from meshcron.text import yaml_text
+from meshcron.text import yaml_text, yaml_writer
 from tests.fuzz.target import NOW_US, Target, json_seeds, text_of, text_seeds
 from tests.fuzz.targets.job_samples import COMMANDS, JOBS, PROCESS_JOB, SCHEDULED_JOB
 from tests.fuzz.targets.times import check_ticks
@@ -55,7 +55,7 @@ def check_job_request(data: bytes) -> bool:
 
     exported = json.loads(views.encode(compact(job)))
     assert compact(forms.job_form(exported)) == compact(job), "export and apply change the job"
-    [(read_back, _)] = yaml_text.read(yaml_text.write(exported))
+    [(read_back, _)] = yaml_text.read(yaml_writer.write(exported))
     assert read_back == exported, "YAML changes the job"
 
     parsed = job_schedule(job, NOW_US)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from meshcron.cli.files.apply import _yaml
 from meshcron.cli.files.job_files import FileError, parse, read_jobs
-from meshcron.text import yaml_text
+from meshcron.text import yaml_text, yaml_writer
 
 JOB = {"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}
 
@@ -158,7 +158,7 @@ texts = st.text(st.characters(exclude_categories=["Cs", "Cc", "Cn"], include_cha
 def test_a_job_survives_a_yaml_round_trip(env: dict[str, str], command: str) -> None:
     """Arbitrary text in the command and the environment is read back unchanged."""
     value = {"jobs": [{"name": "a", "command": command, "env": env}]}
-    [(read, _)] = yaml_text.read(yaml_text.write(value))
+    [(read, _)] = yaml_text.read(yaml_writer.write(value))
     assert read == value
 
 
