@@ -52,7 +52,8 @@ def delays_ms(bench: Bench) -> dict[str, float]:
             wait_until_recorded(agent, RUN_SECONDS)
             verify(agent, kind, [f"call-{number}" for number in range(JOBS)], due)
             verify(agent, TRUE, [f"other-{after}-{number}" for after in OTHERS for number in range(EACH)], due)
-            ended = max(seconds(one["finished_at"]) for one in agent.history(f"since={text(due)}"))
+            records = agent.history(f"since={text(due)}")
+            ended = max(seconds(record["finished_at"]) for record in records if record["job_name"].startswith("call-"))
     figures = {ARRIVED: (arrived - due) * 1e3, "- the last run ends": (ended - due) * 1e3}
     for after, file in files.items():
         starts = [float(line) - due - after for line in file.read_text().split()]
