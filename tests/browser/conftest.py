@@ -1,4 +1,4 @@
-"""Fixtures that open the web UI in Chromium, served by a real agent or by the demo cluster."""
+"""Fixtures that open the web UI in Chromium or Firefox, served by a real agent or by the demo cluster."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, expect, sync_playwright
 
 from tests.browser.demo import DemoCluster, served, signed_in
+from tests.browser.firefox import Firefox, launched_firefox
 from tests.integration.agent.real_agent import RealAgent, meshcron
 
 WAIT_MS = 20_000
@@ -63,6 +64,13 @@ def launched() -> Iterator[Browser]:
 @pytest.fixture(scope="session")
 def chromium() -> Iterator[Browser]:
     with launched() as browser:
+        yield browser
+
+
+@pytest.fixture
+def firefox(tmp_path: Path) -> Iterator[Firefox]:
+    """Firefox with a blank tab. `firefox.open(link(agent.directory))` signs in."""
+    with launched_firefox(tmp_path / "firefox") as browser:
         yield browser
 
 
