@@ -45,6 +45,13 @@ NAME_BYTES = 40
 SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/anacron\b|\be2scrub")
 """System maintenance jobs in the crontabs that Debian ships."""
 
+PERIODIC_SCRIPTS = re.compile(
+    r"\brun-parts\s+(?:-\S+\s+)*/etc/(?:periodic/|cron\.)(?:15min|hourly|daily|weekly|monthly)/?(?![\w./-])"
+)
+"""The directories of such jobs that root's own crontab runs, as on Alpine."""
+
+SYSTEM_JOB = "a system maintenance job: leave it to cron"
+
 CRON_SETTINGS = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
 """Crontab settings for cron itself. They do not identify a job, because older versions left them out of its `env`."""
 
@@ -193,7 +200,7 @@ class ImportPlan:
         if line.kind not in {"job", "taken"}:
             return _without_job(line)
         if not origin.user and SYSTEM_SCRIPTS.search(line.command):
-            return _left_to_cron(line, "a system maintenance job: leave it to cron")
+            return _left_to_cron(line, SYSTEM_JOB)
 
         body, remarks = _job(line, origin)
         if origin.user and _BEGINS_WITH_USER.match(line.command):
@@ -202,6 +209,10 @@ class ImportPlan:
 
         imported = self._find_imported(line, body, misread)
         stored = imported.job if imported else None
+        # Earlier versions imported these lines, and --give-back must still find their jobs.
+        is_new = line.kind == "job" and not stored
+        if is_new and self._user_of(line) == "root" and PERIODIC_SCRIPTS.search(line.command):
+            return _left_to_cron(line, SYSTEM_JOB)
         if imported and imported.match == "misread":
             name = imported.job.name
             why = f"{name} was imported by Debian's rules and differs from this line. Delete it and import again"
