@@ -50,11 +50,14 @@ def debian():
     return cached("debian", re.findall(r"^packages.*", SCRIPT.read_text(), re.MULTILINE), build)
 
 
-def download(root, packages):
-    """Fill /debs of a layer with the Debian packages, and with those of their dependencies that a machine lacks."""
+def download(root, packages, installed=None):
+    """Fill /debs of a layer with the Debian packages, and with those of their dependencies that a machine lacks.
+
+    `installed` is dpkg's status file of that machine, by default that of `debian`.
+    """
     (root / "debs/partial").mkdir(parents=True)
     options = {
-        "Dir::State::status": debian() / "var/lib/dpkg/status",
+        "Dir::State::status": installed or debian() / "var/lib/dpkg/status",
         "Dir::Cache::archives": root / "debs",
         "Dir::Cache::pkgcache": "",
         "Dir::Cache::srcpkgcache": "",

@@ -16,6 +16,8 @@ BRIDGE_ADDRESS = "10.77.0.254"
 class Machine:
     """The machine mN, with the address 10.77.0.N."""
 
+    shell = "bash"
+
     def __init__(self, machines, number, layers):
         self.machines = machines
         self.name = f"m{number}"
@@ -27,7 +29,7 @@ class Machine:
 
     def attempt(self, command, stdin="", timeout=180):
         """Run a shell command as root, and return the completed process."""
-        return self.machines.script("run", self.name, "bash", "-c", command, stdin=stdin, timeout=timeout)
+        return self.machines.script("run", self.name, self.shell, "-c", command, stdin=stdin, timeout=timeout)
 
     def run(self, command, stdin="", timeout=180):
         """Run a shell command as root, and return its standard output. It must succeed."""

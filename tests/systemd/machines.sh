@@ -11,6 +11,7 @@
 #   remove                 delete all machines and the bridge
 # Each machine has its own disk, machine ID, boot ID, MAC address, processes, cgroup subtree and network. It boots again
 # after `reboot`. The machines share the kernel and the clock, and cutting the power loses no unwritten data.
+# A machine with BusyBox's init (openrc.py) has setpriv in /harness, and writes "running" to /run/booted after its boot.
 
 set -euo pipefail
 case ${1--h} in -h | --help) sed -n '2,/^$/s/^# \{0,1\}//p' "$0" && exit ;; esac
@@ -38,7 +39,7 @@ bridge() {
     echo "$network"
 }
 
-init() { # NAME LAYERS: runs as PID 1 of the new namespaces, and becomes systemd
+init() { # NAME LAYERS: runs as PID 1 of the new namespaces, and becomes the machine's init
     cd "$MACHINES/$1"
     hostname "$1"
     mount -t overlay overlay -o "lowerdir=$2,upperdir=disk,workdir=work,volatile" mnt
@@ -59,7 +60,9 @@ init() { # NAME LAYERS: runs as PID 1 of the new namespaces, and becomes systemd
     pivot_root . mnt
     cd /
     umount -l /mnt
-    exec env -i container=other setpriv --bounding-set -sys_time,-sys_module,-sys_rawio,-syslog,-mknod,-wake_alarm /sbin/init
+    PATH=/harness:$PATH
+    exec env -i container=other "$(command -v setpriv)" \
+        --bounding-set -sys_time,-sys_module,-sys_rawio,-syslog,-mknod,-wake_alarm /sbin/init
 }
 
 power() { # NAME LAYERS: runs a machine until it powers off
@@ -86,7 +89,9 @@ boot() {
     ip -n "$inside" link set eth0 up
     setsid "$0" power "$@" </dev/null >"$MACHINES/$1/boot.log" 2>&1 &
     for _ in {1..480}; do
-        case $(run "$1" systemctl is-system-running 2>/dev/null </dev/null) in running | degraded) return 0 ;; esac
+        case $(run "$1" sh -c 'cat /run/booted || systemctl is-system-running' 2>/dev/null </dev/null) in
+            running | degraded) return 0 ;;
+        esac
         sleep 0.25
     done
     cat "$MACHINES/$1/boot.log" >&2
@@ -100,7 +105,7 @@ systemd_pid() { # NAME: the cgroup guards against a process ID that was reused
 
 run() {
     local pid
-    if ! pid=$(systemd_pid "$1") || [ "$(cat "/proc/$pid/comm")" != systemd ]; then
+    if ! pid=$(systemd_pid "$1") || ! grep -qsxE 'systemd|init' "/proc/$pid/comm"; then
         echo "$1 is off" >&2
         return 255
     fi
@@ -108,8 +113,8 @@ run() {
     (
         echo 0 >"$cgroup/$1/login/cgroup.procs"
         # The shell is the parent, because nsenter would stop itself when a shutdown stops its child, and never reap it.
-        exec nsenter -t "$pid" -a --no-fork /bin/sh -c '"$@"; exit' - \
-            env -i -C /root HOME=/root LANG=C.UTF-8 PATH=/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
+        exec nsenter -t "$pid" -a --no-fork /bin/sh -c 'cd /root && "$@"; exit' - \
+            env -i HOME=/root LANG=C.UTF-8 PATH=/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
     )
 }
 
