@@ -35,6 +35,12 @@ from meshcron.web.widgets.text import Times, span, took
 OUTPUT_BYTES = 256 * 1024
 """The page shows this many bytes from the end of an output. The rest is a download."""
 
+LONG_LINE_BYTES = 4096
+"""If those bytes begin within a line, such as a progress bar, this much of its end is shown. Less is dropped."""
+
+BLOCK_LINES = 250
+"""The lines of one list element. A browser lays out only the lists in view; all lines can take it many seconds."""
+
 READ_BYTES_MAX = 8 * 1024 * 1024
 """The most bytes that are read to find the end of a running output, whose length is unknown."""
 
@@ -56,13 +62,15 @@ class ShownOutput(Struct, frozen=True):
 
     lines: list[Markup]
     next_offset: int
-    """The offset at which further output begins."""
+    """The offset at which a live page continues: the start of the first line that has not ended."""
     is_truncated: bool
     """True if the beginning is omitted."""
     error: str = ""
     """Why the output cannot be read."""
     error_line: int = 0
     """The number of the line that explains a failure; 0 = none."""
+    is_line_open: bool = False
+    """True if the last line has not ended, so that a live page replaces it."""
 
 
 class RunPage(Page):
@@ -142,6 +150,7 @@ class RunPage(Page):
             job=view and view.job,
             definition=view and await definition_of(service, view, execution.revision),
             chain=view and await self._graph(view, executions, times),
+            block_lines=BLOCK_LINES,
             output=_stored_output(execution, f"{execution.agent} is offline")
             if execution.node_id in offline
             else await self._output(execution),
@@ -229,9 +238,20 @@ class RunPage(Page):
                 return _stored_output(execution, f"{execution.agent} is unreachable")
             return ShownOutput([], 0, False, str(error))
         if is_truncated:
-            content = content.partition(b"\n")[2]
+            content = _trim_cut_line(content)
         lines = _lines(content.decode("utf-8", "replace"))
-        return ShownOutput(lines, offset, is_truncated, error_line=_error_line(execution, len(lines)))
+        open_bytes = len(content.rpartition(b"\n")[2])
+        error_line = _error_line(execution, len(lines))
+        return ShownOutput(lines, offset - open_bytes, is_truncated, error_line=error_line, is_line_open=open_bytes > 0)
+
+
+def _trim_cut_line(content: bytes) -> bytes:
+    """Drops the first line, whose beginning is missing. The end of a long line stays, because an error may be there."""
+    cut_line, newline, whole_lines = content.partition(b"\n")
+    if len(cut_line) < LONG_LINE_BYTES:
+        return whole_lines
+    continuation_bytes = bytes(range(0x80, 0xC0))  # the rest of a UTF-8 character that was cut
+    return cut_line[-LONG_LINE_BYTES:].lstrip(continuation_bytes) + newline + whole_lines
 
 
 def _stored_output(execution: Execution, why: str) -> ShownOutput:

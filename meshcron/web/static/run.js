@@ -1,10 +1,11 @@
 // The output of a run: search, line wrapping and live updates.
 import {$, $$, reloadIn, renew} from './frame.js';
 
-const log = $('.log'), box = $('pre', log), list = $('ol', box), query = new URLSearchParams(location.search);
+const log = $('.log'), box = $('pre', log), blocks = $('div', box), query = new URLSearchParams(location.search);
 for (const tool of $$('.tools [hidden]')) tool.hidden = false;
 const follow = $('[name=follow]'), search = $('[type=search]', log), wrap = $('[name=wrap]');
 const end = () => { box.scrollTop = box.scrollHeight; };
+const lineCount = count => `${count.toLocaleString('en')} ${count === 1 ? 'line' : 'lines'}`;
 
 function remember(key, value) { // the URL holds the state
   value ? query.set(key, value) : query.delete(key);
@@ -13,8 +14,12 @@ function remember(key, value) { // the URL holds the state
 
 // ---- Terminal colours become classes, as on the server (ansi.py). Output is only ever inserted as text.
 let classes = [];
-function write(line, into) {
-  const text = line.replace(/\r+$/, '').replace(/^.*\r/s, '');
+function lastStep(line) { // a progress bar overwrites its line after each carriage return
+  let length = line.length;
+  while (line[length - 1] === '\r') length--;
+  return line.slice(line.lastIndexOf('\r', length - 1) + 1, length);
+}
+function write(text, into) {
   for (const [, codes, content] of text.matchAll(/(?:\x1b\[([\d;:]*)m|\x1b\[[ -?]*[@-~]?|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f])?([^\x00-\x08\x0b-\x1f\x7f]*)/g)) {
     const numbers = codes === undefined ? [] : codes.split(/[;:]/).map(Number);
     for (const n of numbers.includes(38) || numbers.includes(48) ? [] : numbers) {
@@ -22,52 +27,117 @@ function write(line, into) {
       else if (n === 1 || n === 2 || n === 22) classes = [...classes.filter(c => c[0] === 'f'), ...(n === 22 ? [] : [n === 1 ? 'bold' : 'dim'])];
       else if (n === 39 || (n % 10 < 8 && (n - n % 10 === 30 || n - n % 10 === 90))) classes = [...classes.filter(c => c[0] !== 'f'), ...(n === 39 ? [] : [`f${n % 10}`])];
     }
-    if (!content) continue;
+    if (!content || !into) continue;
     const span = document.createElement('span');
     span.textContent = content;
     span.className = classes.join(' ');
     into.append(span);
   }
 }
-function add(line) {
-  const n = list.children.length + 1, item = document.createElement('li'), link = document.createElement('a'), text = document.createElement('span');
-  item.id = `L${n}`;
-  link.href = `#L${n}`;
-  link.dataset.n = n;
-  link.setAttribute('aria-label', `Line ${n}`);
+
+// ---- The lines of a live output. Only the newest stay, so the cost of a line does not grow with the output.
+const LINES_MAX = 5000, CHARS_MAX = 256 * 1024;
+const READING = 4; // without Follow, this many times as much stays, so that the user has time to read
+const BLOCK_LINES = Number(box.dataset.blockLines);
+const shown = log.dataset.follow ? $$('li', box).map(item => ({item, chars: item.textContent.length + 1})) : [];
+let openItem = 'openLine' in log.dataset ? shown.pop().item : null; // a line without its end, which each draw replaces
+let endedLines = shown.length, openText = '';
+
+function add(line, number) {
+  const item = document.createElement('li'), link = document.createElement('a'), text = document.createElement('span');
+  item.id = `L${number}`;
+  link.href = `#L${number}`;
+  link.dataset.n = number;
+  link.setAttribute('aria-label', `Line ${number}`);
   write(line, text);
   item.append(link, text);
-  list.append(item);
+  if (!blocks.lastChild || blocks.lastChild.childElementCount >= BLOCK_LINES) blocks.append(document.createElement('ol'));
+  blocks.lastChild.append(item);
+  return item;
+}
+function removeOldest(count) {
+  for (const {item} of shown.splice(0, count)) (item.nextSibling ? item : item.parentNode).remove();
+}
+function append(output) {
+  const lines = (openText + output).split('\n'), last = lines.pop();
+  const scale = follow.checked ? 1 : READING, cutNotice = $('.cut', log);
+  const limit = text => {
+    if (text.length > CHARS_MAX) cutNotice.hidden = false;
+    return text.slice(-CHARS_MAX);
+  };
+  openText = limit(lastStep(last) + (last.endsWith('\r') ? '\r' : ''));
+  openItem?.remove();
+
+  // Count back from the end how many of the shown and the new lines fit.
+  const steps = lines.map(line => limit(lastStep(line))), sizes = [...shown.map(line => line.chars), ...steps.map(step => step.length + 1)];
+  let excess = sizes.length, room = scale * CHARS_MAX;
+  while (excess && room > 0 && sizes.length - excess < scale * LINES_MAX) room -= sizes[--excess];
+  const skipped = excess - shown.length;
+  if (excess) cutNotice.hidden = false;
+  removeOldest(excess);
+  for (const [at, step] of steps.entries()) {
+    endedLines++;
+    if (at >= skipped) shown.push({item: add(step, endedLines), chars: step.length + 1});
+    else if (step.includes('\x1b')) write(step, null); // its colour may continue
+  }
+
+  const classesBefore = classes, count = endedLines + (openText ? 1 : 0);
+  openItem = openText ? add(lastStep(openText), count) : null;
+  classes = classesBefore;
+  $('.tail').textContent = lineCount(count);
+}
+function draw(output) { // the box is a reversed column: it stays at its end by itself, where `scrollTop` is 0
+  const anchor = follow.checked ? null : blocks.lastChild, top = anchor?.getBoundingClientRect().top - box.getBoundingClientRect().top;
+  append(output);
+  const moved = anchor?.isConnected ? anchor.getBoundingClientRect().top - box.getBoundingClientRect().top - top : 0;
+  if (Math.abs(moved) >= 1) box.scrollTop += moved;
+  if (search.value) markHits();
 }
 
 // ---- Live: the server ends the stream. After a broken connection, EventSource resumes at the same offset.
+// A hidden page closes its stream, because a browser opens only six connections to an agent.
+const DRAW_MS = 200;
 if (log.dataset.follow) {
-  const stream = new EventSource(log.dataset.follow);
-  let rest = '', began = false;
-  stream.addEventListener('output', event => {
-    const lines = (rest + JSON.parse(event.data).output).split('\n');
-    rest = lines.pop();
-    lines.forEach(add);
-    if (!began) renew();
-    began = true;
-    $('.tail').textContent = `${list.children.length} lines`;
-    if (follow.checked) end();
-  });
-  stream.addEventListener('end', () => {
-    stream.close();
-    if (rest) add(rest);
-    renew();
-    reloadIn(300); // the finished page shows the result
-  });
-  box.addEventListener('wheel', event => { if (event.deltaY < 0) follow.checked = false; }, {passive: true});
+  const url = new URL(log.dataset.follow, location);
+  let stream, timer = 0, pending = '', began = false;
+  const flush = () => {
+    if (pending) draw(pending);
+    [timer, pending] = [0, ''];
+  };
+  const watch = () => {
+    stream?.close();
+    if (document.hidden) return;
+    stream = new EventSource(url);
+    stream.addEventListener('output', event => {
+      url.searchParams.set('offset', event.lastEventId);
+      pending += JSON.parse(event.data).output;
+      timer ||= setTimeout(flush, DRAW_MS);
+      if (!began) renew();
+      began = true;
+    });
+    stream.addEventListener('end', () => {
+      stream.close();
+      document.removeEventListener('visibilitychange', watch);
+      flush();
+      renew();
+      reloadIn(300); // the finished page shows the result
+    });
+  };
+  watch();
+  document.addEventListener('visibilitychange', watch);
+  box.addEventListener('scroll', () => { if (box.scrollTop < -1) follow.checked = false; });
+  if (location.hash) follow.checked = false;
 }
 
-function find() {
+// ---- Search, and the other tools.
+function markHits() {
   const word = search.value.toLowerCase();
-  const hits = [...list.children].filter(li => li.classList.toggle('hit', word ? li.textContent.toLowerCase().includes(word) : li.classList.contains('last')));
-  $('.hits').textContent = word ? `${hits.length} lines` : '';
-  if (word) hits[0]?.scrollIntoView({block: 'nearest'});
+  const hits = $$('li', box).filter(li => li.classList.toggle('hit', word ? li.textContent.toLowerCase().includes(word) : li.classList.contains('last')));
+  const summary = word ? lineCount(hits.length) : '';
+  if ($('.hits').textContent !== summary) $('.hits').textContent = summary; // a screen reader announces each change
+  return word ? hits : [];
 }
+const find = () => markHits()[0]?.scrollIntoView({block: 'nearest'});
 search.value = query.get('find') ?? '';
 wrap.checked = query.has('wrap');
 box.classList.toggle('wrap', wrap.checked);

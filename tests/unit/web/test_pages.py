@@ -207,7 +207,7 @@ def test_the_run_page_shows_only_the_end_of_a_long_output(admin: Browser, cluste
     cluster.outputs[run.id] = b"x" * 1_999_900 + b"\n" + b"y" * 92 + b"\nerror\n"
     html = page(admin, f"/ui/runs/{run.run_id}")
     assert "Only the end of the output is shown." in html
-    assert html.count('<li id="L') == 2
+    assert html.count('<li id="L') == 3  # the first is the end of the long line
     assert len(html) < 20_000
 
 
