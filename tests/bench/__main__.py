@@ -32,6 +32,7 @@ import kinds
 import lateness
 import leaks
 import limits
+import live_output
 import loss
 import many_jobs
 import page
@@ -85,7 +86,7 @@ TOGETHER: dict[str, Measure] = {
     "cut": cut.measure,
     "loss": loss.measure,
 }
-ALONE_BY_NAME: dict[str, Measure] = {"http": http_instant.measure}
+ALONE_BY_NAME: dict[str, Measure] = {"http": http_instant.measure, "output": live_output.measure}
 PAIR_BY_NAME: dict[str, Measure] = {"leaks": leaks.measure}
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
     "one": (ONE_AGENT, SHARED | ALONE | BY_NAME | ALONE_BY_NAME),
