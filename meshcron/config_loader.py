@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -65,7 +66,7 @@ def this_machine() -> Machine:
 
 def _default_data_dir() -> Path:
     """Return the user's state directory, or ROOT_DATA_DIR for root and for a user without a home directory."""
-    if os.geteuid() == 0:
+    if sys.platform != "win32" and os.geteuid() == 0:
         return ROOT_DATA_DIR
     import platformdirs  # noqa: PLC0415 - most commands load this module, and root does not need the library
 

@@ -10,6 +10,7 @@ import errno
 import os
 import shlex
 import stat
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -140,6 +141,8 @@ def probe_journal(data_dir: Path) -> None:
 
 def sync_directory(directory: Path) -> None:
     """Fsync a directory, so that files created, renamed or removed in it survive a crash. Raises OSError."""
+    if sys.platform == "win32":  # a client that saves a backup; Windows cannot open a directory
+        return
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

@@ -16,7 +16,7 @@ AGENT_COMMANDS = frozenset({"up", "agent"})
 def main() -> None:
     """Run the command line on `sys.argv` and exit with its code."""
     is_agent = not AGENT_COMMANDS.isdisjoint(sys.argv[1:2])
-    if is_agent:
+    if is_agent and sys.platform == "linux":  # elsewhere, `root` refuses the command
         # Systemd may ask for a reload in the first second of a start. Block HUP until the daemon handles it, or
         # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})

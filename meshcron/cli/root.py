@@ -20,7 +20,7 @@ import click
 
 from meshcron import systemd
 from meshcron.cli.base import failures
-from meshcron.cli.base.groups import Group
+from meshcron.cli.base.groups import Group, refusing_command
 from meshcron.errors import MeshcronError
 from meshcron.version import version
 
@@ -116,9 +116,12 @@ class Root(Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a command. Returns None for an unknown name."""
-        entry = COMMANDS.get(self.own_name(ctx, cmd_name))
+        name = self.own_name(ctx, cmd_name)
+        entry = COMMANDS.get(name)
         if entry is None:
             return None
+        if substitute := refusing_command(name):
+            return substitute
         module, _, attribute = entry.place.partition(":")
         command = getattr(importlib.import_module(f"meshcron.cli.{module}"), attribute)
         if not isinstance(command, click.Command):
@@ -154,6 +157,11 @@ class Root(Group):
         If the reader closes the pipe (`meshcron ls | head`), click ends the command silently.
         """
         extra.setdefault("color", False if os.environ.get("NO_COLOR") else None)
+        if sys.platform == "win32":
+            from meshcron.cli.base import windows  # noqa: PLC0415 - only Windows needs it
+
+            windows.write_utf_8()
+            extra["windows_expand_args"] = False  # `*`, `~` and `$HOME` in a job's command are for the job's shell
         for stream in (sys.stdout, sys.stderr):
             if isinstance(stream, io.TextIOWrapper):  # an unencodable character must not abort the command
                 stream.reconfigure(errors="backslashreplace")
@@ -163,6 +171,10 @@ class Root(Group):
         self, args: Sequence[str] | None, prog_name: str | None, complete_var: str | None, extra: dict[str, Any]
     ) -> int:
         try:
+            if sys.platform == "win32":
+                from meshcron.cli.base import windows  # noqa: PLC0415 - only Windows needs it
+
+                windows.refuse_single_quotes(sys.argv[1:] if args is None else args)
             code = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         except click.exceptions.NoArgsIsHelpError as error:
             click.echo(error.format_message(), err=True)
@@ -181,13 +193,20 @@ class Root(Group):
         except click.Abort:
             return failures.INTERRUPTED
         except OSError as error:
-            if error.errno not in WRITE_ERRORS or error.filename is not None:
-                return _print_error(_internal_error(error), failures.JOB_FAILED)
-            _discard_output(sys.stdout)
-            return _print_error(f"cannot write: {error.strerror}", failures.JOB_FAILED)
+            return _report_os_error(error)
         except Exception as error:  # noqa: BLE001 - users get one line, never a traceback
             return _print_error(_internal_error(error), failures.JOB_FAILED)
         return code if isinstance(code, int) else 0
+
+
+def _report_os_error(error: OSError) -> int:
+    if sys.platform == "win32" and error.errno == errno.EINVAL and _source_of(error).startswith("click.utils:"):
+        _discard_output(sys.stdout)  # `echo` wrote to a closed pipe; end silently, as click does for EPIPE
+        return failures.JOB_FAILED
+    if error.errno not in WRITE_ERRORS or error.filename is not None:
+        return _print_error(_internal_error(error), failures.JOB_FAILED)
+    _discard_output(sys.stdout)
+    return _print_error(f"cannot write: {error.strerror}", failures.JOB_FAILED)
 
 
 def _print_error(message: str, code: int) -> int:
@@ -209,11 +228,16 @@ def _discard_output(stream: TextIO) -> None:
 
 def _internal_error(error: Exception) -> str:
     """An unexpected exception and its source location, as one line for a bug report."""
+    return failures.one_line(f"internal error, please report it: {type(error).__name__}: {error} ({_source_of(error)})")
+
+
+def _source_of(error: Exception) -> str:
+    """Where an exception was raised, as `module:line`."""
     frame, place = error.__traceback__, ""
     while frame is not None:
         place = f"{frame.tb_frame.f_globals.get('__name__')}:{frame.tb_lineno}"
         frame = frame.tb_next
-    return failures.one_line(f"internal error, please report it: {type(error).__name__}: {error} ({place})")
+    return place
 
 
 def _versions(ctx: click.Context, param: click.Parameter, value: bool) -> None:  # noqa: ARG001 - click's signature

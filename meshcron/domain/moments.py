@@ -2,6 +2,7 @@
 
 The functions of the standard library fail in two cases. They need a `time_t`, which ends in 2038 on a 32-bit machine.
 And a `datetime` ends with the year 9999, whose last day users write for "forever": in another zone, that may be later.
+For the local zone, Windows also raises OSError before 1970 and after 3000.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def moment_of(unix_seconds: int, zone: tzinfo | None = UTC) -> datetime:
     moment = _EPOCH + timedelta(0, unix_seconds)
     try:
         return moment.astimezone(zone)
-    except OverflowError:  # only libc knows the zone of this machine
+    except (OverflowError, OSError):  # only libc knows the zone of this machine
         return moment.astimezone(_in_similar_year(moment).astimezone().tzinfo)
 
 
@@ -38,7 +39,7 @@ def unix_seconds_of(moment: datetime) -> int:
     moment = moment.replace(microsecond=0)
     try:
         return int(moment.timestamp())
-    except (OverflowError, ValueError):
+    except (OverflowError, ValueError, OSError):
         similar = _in_similar_year(moment)
         return int(similar.timestamp() + (moment - similar).total_seconds())
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -174,11 +174,14 @@ class Client:
         After a restart of the agent, `follow` continues at the same offset (see `wait_for_agent`).
         """
         path = url_path("executions", job, execution, "output")
+        mode = {"follow": "true"} if follow else {}
+        if follow and sys.platform == "win32":  # poll, because Ctrl-C does not interrupt the read of a socket there
+            mode["piece"] = "true"
         deadline = 0.0
         while True:
             begun = offset
             try:
-                response = self._open(path, {"offset": offset, "follow": "true"} if follow else {"offset": offset})
+                response = self._open(path, {"offset": offset, **mode})
                 for chunk in self._chunks(response):
                     yield chunk
                     offset, deadline = offset + len(chunk), 0.0
@@ -327,6 +330,10 @@ NEXT_STEPS = {
 
 def unix_user() -> str:
     """The user who runs this command: the one who called sudo, or the owner of the process."""
+    if sys.platform == "win32":
+        return os.environ.get("USERNAME", "")
+    import pwd  # noqa: PLC0415 - Windows has no such module
+
     uid = os.geteuid()
     if uid == 0 and (name := os.environ.get("SUDO_USER")):
         return name
@@ -384,8 +391,9 @@ def _read(response: http.client.HTTPResponse, endpoint: ApiAccess) -> bytes:
 
 
 def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
+    remedy = _how_to_reach(endpoint)
     if isinstance(error, ConnectionRefusedError):
-        return ConnectionFailure(f"cannot connect to an agent at {endpoint.url}; start one with {HOW_TO_START}")
+        return ConnectionFailure(f"cannot connect to an agent at {endpoint.url}; {remedy}")
     if isinstance(error, TimeoutError):
         message = f"the agent at {endpoint.url} did not respond within {RESPONSE_SECONDS:g} s"
         return ConnectionFailure(f"{message}; check its log, or use another agent with --url")
@@ -394,7 +402,15 @@ def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
             f"{endpoint.url} does not use HTTPS. Try: --url {endpoint.url.replace('https', 'http', 1)}"
         )
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return ConnectionFailure(f"cannot connect to an agent at {endpoint.url} ({reason}); start one with {HOW_TO_START}")
+    return ConnectionFailure(f"cannot connect to an agent at {endpoint.url} ({reason}); {remedy}")
+
+
+def _how_to_reach(endpoint: ApiAccess) -> str:
+    if sys.platform != "linux":
+        if endpoint.url == local.URL_DEFAULT:
+            return failures.HOW_TO_CONNECT
+        return 'check the host and the port, and that the agent\'s setting "http" lets other machines connect'
+    return f"start one with {HOW_TO_START}"
 
 
 def _is_stale(response: http.client.HTTPResponse) -> bool:

@@ -34,6 +34,9 @@ EXIT_BY_STATUS = {
 }
 """The exit code for each error status of the API. Any other status gives JOB_FAILED."""
 
+HOW_TO_CONNECT = "set MESHCRON_URL to the address of an agent, such as http://db1:8080, and MESHCRON_TOKEN to a token"
+"""The remedy on Windows and macOS, which have no local agent."""
+
 
 class Failure(Exception):
     """Ends the command. Its text (one line, with the next step) goes to stderr, and `exit_code` to the shell."""

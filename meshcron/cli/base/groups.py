@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 SYNONYMS = (
@@ -30,7 +32,8 @@ class Group(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """The command with this name or synonym."""
-        return super().get_command(ctx, self.own_name(ctx, cmd_name))
+        name = self.own_name(ctx, cmd_name)
+        return refusing_command(f"{self.name} {name}") or super().get_command(ctx, name)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move common options after the name of the command, which then parses them."""
@@ -44,6 +47,15 @@ class Group(click.Group):
         if common and not rest and not ctx.resilient_parsing:
             ctx.fail("Missing command.")
         return super().parse_args(ctx, rest)  # --help, --version or a mistake: no command runs
+
+
+def refusing_command(path: str) -> click.Command | None:
+    """The substitute for a command that does not work on this operating system; None if it works."""
+    if sys.platform != "linux":
+        from meshcron.cli.base import client_only  # noqa: PLC0415 - Linux does not need it
+
+        return client_only.refusing_command(path)
+    return None
 
 
 def _split_common(ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:

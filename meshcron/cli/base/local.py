@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -123,15 +124,32 @@ def find(given: ConnectionOptions) -> ApiAccess:
     is sent only to the agent of that directory. Raises Failure for a wrong URL, an unreadable
     token file, or a data directory that was named and has no agent.
     """
+    if sys.platform != "linux":
+        return _remote_access(given)
     requested = _asked_url(given)
     if not requested and (why := _why_waiting(given)):
         raise Failure(why, NO_AGENT)
     url = _checked_url(requested) if requested else recorded(data_dir(given)).url or _default_url(given)
-    if given.token_file is not None:
-        return _known(given, ApiAccess(url, _token(given.token_file)))
-    if token := given.environment.get("MESHCRON_TOKEN", "").strip():
-        return _known(given, ApiAccess(url, _checked_token(token, "MESHCRON_TOKEN")))
+    if token := _given_token(given):
+        return _known(given, ApiAccess(url, token))
     return _known(given, _with_local_token(url, recorded(data_dir(given))))
+
+
+def _remote_access(given: ConnectionOptions) -> ApiAccess:
+    """`find` on a system that has no agent, and so no data directory. A tunnel may end at the default address."""
+    if given.data_dir is not None:
+        from meshcron.cli.base.client_only import refusal  # noqa: PLC0415 - Linux does not need it
+
+        raise refusal("--data-dir")
+    return ApiAccess(_checked_url(_asked_url(given) or URL_DEFAULT), _given_token(given))
+
+
+def _given_token(given: ConnectionOptions) -> str:
+    """The token of `--token-file` or MESHCRON_TOKEN, or ""."""
+    if given.token_file is not None:
+        return _token(given.token_file)
+    token = given.environment.get("MESHCRON_TOKEN", "").strip()
+    return token and _checked_token(token, "MESHCRON_TOKEN")
 
 
 def _why_waiting(given: ConnectionOptions) -> str:
@@ -152,7 +170,7 @@ def why_moved(given: ConnectionOptions) -> str:
 
     Ask only if no agent responds. The directory of an agent in a container can look moved from outside.
     """
-    if _asked_url(given):
+    if sys.platform != "linux" or _asked_url(given):
         return ""
     with suppress(OSError, MeshcronError):  # another user's directory, or a damaged one
         directory = data_dir(given)
@@ -177,6 +195,8 @@ def _known(given: ConnectionOptions, endpoint: ApiAccess) -> ApiAccess:
 
 def local_agent(given: ConnectionOptions, url: str) -> AgentRecord | None:
     """The record of the agent on this machine, if `url` is its address."""
+    if sys.platform != "linux":
+        return None
     try:
         record = recorded(data_dir(given))
     except MeshcronError:  # a command that was given a URL and a token does not depend on the configuration file
@@ -218,7 +238,7 @@ def find_again(given: ConnectionOptions, before: ApiAccess) -> ApiAccess | None:
 
     Returns None while there is no address, or no agent that may get the token.
     """
-    if not _asked_url(given) and not recorded(data_dir(given)).url:
+    if sys.platform == "linux" and not _asked_url(given) and not recorded(data_dir(given)).url:
         return None
     found = find(given)
     return found if found.token or not before.token else None
@@ -317,6 +337,10 @@ def _user() -> str:
 
 def no_token(endpoint: ApiAccess) -> Failure:
     """The error for a missing or invalid token."""
+    if sys.platform != "linux":
+        problem = "rejected the token" if endpoint.token else "requires a token"
+        remedy = f"set MESHCRON_TOKEN or use --token-file; on a machine of the cluster, {HOW_TO_GET_TOKEN}"
+        return Failure(f"the agent at {endpoint.url} {problem}; {remedy}", NOT_ALLOWED)
     why = f" and {endpoint.why_no_token}" if endpoint.why_no_token else ""
     sudo = "with sudo or " if os.geteuid() else ""
     return Failure(

@@ -98,6 +98,8 @@ class Screen:
         """Write a job's output to stdout, unchanged and unbuffered."""
         if not self.as_json:
             click.echo(chunk, nl=False)
+            if sys.platform == "win32":  # click does not flush the bytes that it writes to a console
+                sys.stdout.flush()
 
     def note(self, text: str) -> None:
         """Print a line on stderr."""

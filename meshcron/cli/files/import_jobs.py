@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -101,6 +102,10 @@ def crontab(
     Shows a plan first. Jobs are added disabled, for this machine, with the user and time zone of the crontab. cron
     keeps running them until you use --take-over.
     """
+    if sys.platform != "linux" and not all_agents:
+        from meshcron.cli.base.client_only import refusal  # noqa: PLC0415 - Linux does not need it
+
+        raise refusal("import crontab")
     if give_back and standalone:
         raise Failure("--give-back adds no jobs. Use it without --standalone", USAGE)
     if give_back and (take_over or all_agents or file == "-"):

@@ -6,8 +6,8 @@ import os
 import re
 import shlex
 import shutil
+import sys
 from datetime import timedelta
-from pwd import getpwnam
 from typing import Any, NoReturn
 
 from meshcron.cli.base import times
@@ -187,6 +187,10 @@ def needs_zone(schedule: str) -> bool:
 
 def is_user(arg: str) -> bool:
     """Whether this machine has a user with this name."""
+    if sys.platform == "win32":
+        return False
+    from pwd import getpwnam  # noqa: PLC0415 - Windows has no such module
+
     try:
         getpwnam(arg)
     except (KeyError, ValueError):  # ValueError: a null character

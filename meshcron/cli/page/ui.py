@@ -24,7 +24,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.domain.constants import ROLES
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
-"""The variables that are set in a graphical session."""
+"""The variables that are set in a graphical session on Linux."""
 
 
 @click.command()
@@ -56,6 +56,10 @@ def ui(
         raise click.UsageError("--role, --listen, --plain and --tls require --share", click.get_current_context())
     if share + unshare + bool(opens) > 1:
         raise click.UsageError("use only one of --open, --share and --unshare", click.get_current_context())
+    if sys.platform != "linux" and (share or unshare):
+        from meshcron.cli.base.client_only import refusal  # noqa: PLC0415 - Linux does not need it
+
+        raise refusal("ui --share" if share else "ui --unshare")
     if share:
         _share(client, screen, role or "operator", listen, plain)
     elif unshare:
@@ -131,11 +135,12 @@ def _show_link(screen: Screen, url: str, direct: str, opens: bool | None) -> Non
     """Print `url`. Open `direct`, the link at the agent's own address, if there is a browser."""
     screen.line(url)
     if opens is None:
-        opens = any(os.environ.get(name) for name in SCREEN_VARIABLES) and not os.environ.get("SSH_CONNECTION")
+        has_display = sys.platform in {"win32", "darwin"} or any(os.environ.get(name) for name in SCREEN_VARIABLES)
+        opens = has_display and not os.environ.get("SSH_CONNECTION")
     if opens and webbrowser.open(direct):
         return
     place = urlsplit(url)
-    if place.hostname in LOOPBACK_HOSTS:
+    if sys.platform == "linux" and place.hostname in LOOPBACK_HOSTS:
         host = f"[{place.hostname}]" if ":" in str(place.hostname) else place.hostname
         tunnel = f"ssh -L {place.port}:{host}:{place.port} {shlex.quote(socket.gethostname())}"
         screen.note(f"This link works only on this machine. From another machine, first run: {tunnel}")

@@ -1,0 +1,116 @@
+"""The command line as a client on Windows and macOS, imitated by hiding what they lack (`other_system.py`).
+
+`test_wine.py` runs Windows's own Python.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from click.shell_completion import ShellComplete
+from click.testing import CliRunner
+
+from meshcron.cli.base import client, groups, local, windows
+from meshcron.cli.base.failures import Failure
+from meshcron.cli.root import root
+from tests.integration.agent.real_agent import RealAgent, environment
+from tests.integration.cli import client_commands
+from tests.integration.cli.client_commands import LINUX_COMMANDS, PROGRAM, SESSION, RunProgram
+from tests.integration.cli.other_system import reduced
+from tests.ports import HERE, free_ports
+from tests.systemd import layers
+from tests.unit.cli.command_tree import leaves
+
+
+@pytest.fixture
+def agent(tmp_path: Path) -> Iterator[RealAgent]:
+    real = RealAgent(tmp_path / "data")
+    real.start()
+    yield real
+    real.stop()
+
+
+def on_platform(platform: str, directory: Path, **variables: str) -> RunProgram:
+    def run_program(commands: str) -> str:
+        args, env = [sys.executable, PROGRAM, platform], environment(**variables)
+        return subprocess.run(
+            args, input=commands, stdout=subprocess.PIPE, text=True, env=env, cwd=directory, check=True, timeout=120
+        ).stdout
+
+    return run_program
+
+
+@pytest.mark.parametrize("platform", ["win32", "darwin"])
+def test_each_command_works_or_says_that_it_needs_linux(platform: str, agent: RealAgent, tmp_path: Path) -> None:
+    client_commands.write_files(tmp_path, agent)
+    run_program = on_platform(platform, tmp_path, MESHCRON_URL=agent.url, MESHCRON_TOKEN=agent.token)
+    assert client_commands.unexpected_results(run_program, agent) == []
+
+
+def test_the_session_and_the_refusals_cover_every_command() -> None:
+    """A new command must be added to one of the two lists."""
+    lines = [f"{line} " for line, _, _ in SESSION]
+    refused = tuple(f"{command} " for command in LINUX_COMMANDS)
+    client_paths = [f"{path} " for path, _ in leaves(root) if not f"{path} ".startswith(refused)]
+    assert [path for path in client_paths if not any(line.startswith(path) for line in lines)] == []
+
+
+@pytest.mark.parametrize("platform", ["win32", "darwin"])
+def test_a_missing_url_or_token_gets_a_remedy_that_works_without_a_local_agent(
+    platform: str, agent: RealAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    default_url, wrong_url = (f"http://{HERE}:{port}" for port in free_ports([HERE], 2))
+    monkeypatch.setattr(local, "URL_DEFAULT", default_url)
+    for module in (local, client):
+        monkeypatch.setattr(module, "sys", reduced(sys, [], platform=platform))
+    for variables, code, text in (
+        ({}, 4, f"{default_url}; set MESHCRON_URL to the address of an agent"),
+        ({"MESHCRON_URL": wrong_url}, 4, f"{wrong_url}; check the host and the port"),
+        ({"MESHCRON_URL": agent.url}, 5, "requires a token; set MESHCRON_TOKEN"),
+        ({"MESHCRON_URL": agent.url, "MESHCRON_TOKEN": "wrong"}, 5, "rejected the token; set MESHCRON_TOKEN"),
+    ):
+        result = CliRunner().invoke(root, ["ls"], env=variables)
+        assert (result.exit_code, text in result.stderr) == (code, True), result.stderr
+
+
+def test_shell_completion_on_a_mac_lists_the_refused_commands_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups, "sys", reduced(sys, [], platform="darwin"))
+    items = ShellComplete(root, {}, "meshcron", "_MESHCRON_COMPLETE").get_completions([], "u")
+    assert {item.value: item.help == "Works only on Linux." for item in items} == {
+        "ui": False,
+        "uninstall": True,
+        "up": True,
+    }
+
+
+@pytest.mark.parametrize(
+    ("args", "suggestion"),
+    [
+        (["add", "a", "'0", "3", "*", "*", "*'", "--", "true"], '"0 3 * * *"'),
+        (["exec", "--", "'df", "-h'"], '"df -h"'),
+    ],
+)
+def test_single_quotes_that_cmd_exe_has_kept_are_refused(args: list[str], suggestion: str) -> None:
+    with pytest.raises(Failure) as refusal:
+        windows.refuse_single_quotes(args)
+    assert str(refusal.value).endswith(f"Try: {suggestion}")
+
+
+@pytest.mark.parametrize("args", [["echo 'a b'"], ["'/my dir/run' now", "'b'"], ["'tis", "true"], ["it's", "James'"]])
+def test_other_single_quotes_are_accepted(args: list[str]) -> None:
+    windows.refuse_single_quotes(["exec", "--", *args])
+
+
+@pytest.mark.named
+@pytest.mark.parametrize("python", ["3.11", "3.14"])
+@pytest.mark.parametrize("platform", ["win_amd64", "macosx_14_0_arm64", "macosx_14_0_x86_64"])
+def test_the_dependencies_have_wheels(platform: str, python: str, tmp_path: Path) -> None:
+    """pip needs no compiler there. zeroconf has no wheel for Intel Macs, but its compiled part is optional."""
+    is_intel_mac = platform.endswith("x86_64")
+    wanted = [line for line in layers.requirements() if not (is_intel_mac and line.startswith("zeroconf"))]
+    options = ["--dry-run", "--quiet", "--only-binary", ":all:", "--platform", platform, "--python-version", python]
+    subprocess.run([sys.executable, "-m", "pip", "install", *options, "--target", tmp_path, *wanted], check=True)
