@@ -13,7 +13,7 @@ def main(out: Path) -> str | None:
     subprocess.run([sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", out, "."], check=True)
     files = (file for file in Path("meshcron").rglob("*") if file.is_file() and file.suffix != ".md")
     ours = {str(file) for file in files if not any(part.startswith((".", "__pycache__")) for part in file.parts)}
-    ours |= {"meshcron/conf/meshcron.service", "meshcron/conf/meshcron.toml"}  # rglob does not follow the link
+    ours |= {f"meshcron/conf/meshcron.{kind}" for kind in ("service", "openrc", "toml")}  # rglob skips the link
     [wheel] = out.glob("meshcron-*.whl")
     data = "-".join(wheel.name.split("-")[:2]) + ".data/data/share/meshcron"
     ours |= {f"{data}/{file}" for file in Path("docs").rglob("[!.]*") if file.is_file()}
