@@ -76,6 +76,14 @@ def test_a_restart_of_the_service_leaves_a_job_and_an_http_request_running(machi
     assert machine.run("meshcron output long") == "ann\n"
 
 
+def test_install_prints_the_steps_for_openrc_until_the_service_starts_at_boot(machine):
+    assert "at boot" not in machine.run("meshcron install")
+    machine.run("rc-service meshcron stop && rc-update del meshcron && rm /etc/init.d/meshcron")
+    steps = machine.run("meshcron install").partition("with OpenRC, run:\n")[2]
+    machine.run(f"set -e\n{steps}")
+    assert "meshcron" in machine.run("rc-update show default")
+
+
 def test_openrc_and_the_commands_of_meshcron_control_the_same_service(machine):
     def status():
         return machine.attempt("rc-service meshcron status").returncode

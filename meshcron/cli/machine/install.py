@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import stat
 from collections.abc import Iterator, Sequence
@@ -16,10 +17,16 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
+from meshcron.cli.cluster import shipped
 from meshcron.cli.cluster.closed_machines import explain_closed
 from meshcron.cli.machine import bundle, join, launcher, layout, service, spare, unit
 from meshcron.cli.machine.boot import control
 from meshcron.version import version
+
+OPENRC_STATE = Path("/run/openrc")
+"""Exists if OpenRC runs this machine."""
+
+OPENRC_RUNLEVELS = Path("/etc/runlevels")
 
 
 @click.command()
@@ -192,9 +199,20 @@ def _boot_line() -> dict[str, str]:
 
 
 def _print_boot_line(screen: Screen) -> None:
+    if systemd.is_replaced() and OPENRC_STATE.is_dir():
+        _print_openrc_steps(screen)
+        return
     for line in _boot_line().values():
         screen.line("This machine has no systemd. Add this line to a task that root runs at boot, such as rc.local:")
         screen.line(f"  {line}")
+
+
+def _print_openrc_steps(screen: Screen) -> None:
+    if any(OPENRC_RUNLEVELS.glob("*/meshcron")):
+        return
+    screen.line("To start the agent at boot with OpenRC, run:")
+    screen.line(f"  cp {shlex.quote(str(shipped.CONF / 'meshcron.openrc'))} /etc/init.d/meshcron")
+    screen.line("  rc-update add meshcron && rc-service meshcron start")
 
 
 def _report(screen: Screen, client: Client) -> None:
