@@ -112,8 +112,8 @@ def _input(form: FormFields, field: Field) -> Markup:
     hint, placeholder = join(SHORT_HINTS.get(key, field.description), _format_hint(field)), default_text(field) or None
     if key == "tags":  # the input WHERE says whether all machines run the job
         placeholder = None
-    if has_lines(field):
-        return form.area(key, label, hint, placeholder=placeholder, rows=3 if field.required else 2)
+    if has_lines(field):  # in a duplicated tab, Firefox ignores the `autocomplete` of the form for a text area
+        return form.area(key, label, hint, placeholder=placeholder, rows=3 if field.required else 2, autocomplete="off")
     more: dict[str, object] = {"inputmode": "numeric"} if isinstance(kind, types.Integer) else {}
     if key == "name" and not form.any_wrong():
         more["autofocus"] = True

@@ -202,9 +202,7 @@ class Page(Handler):
         except ValueError:
             raise InvalidRequest("form", "cannot be read") from None
         if not hmac.compare_digest(given.get(FORM_KEY, "").encode(), self._form_key().encode()):
-            raise Forbidden(
-                "this form belongs to another session. Try: go back, reload the page and submit the form again"
-            )
+            raise Forbidden("this form belongs to another session. Try: go back, and submit the form again")
         return given
 
     def confirm(

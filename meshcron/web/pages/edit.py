@@ -168,7 +168,7 @@ class JobForm(Page):
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else None
         if isinstance(error, Unauthenticated) and self.request.method == "POST":
-            self.go(links.page_url("login", next=self.request.uri))  # edit.js restores the input afterwards
+            self.go(links.page_url("login", next=self.request.uri))  # drafts.js restores the input afterwards
             return
         if isinstance(error, MeshcronError) and not isinstance(error, NOT_FIXABLE) and self._is_unsaved_form():
             with suppress(MeshcronError):  # the form belongs to another session, or the job was deleted

@@ -11,7 +11,7 @@ from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, InvalidRequest, UnknownJob
+from meshcron.errors import Conflict, Forbidden, InvalidRequest, MeshcronError, UnknownJob
 from meshcron.formats.api_constants import ENABLE_PINGS, ping_example
 from meshcron.service.actions.jobs import acknowledge, delete_job, rename_job, set_disabled
 from meshcron.service.actions.monitors import replace_ping_url
@@ -27,12 +27,12 @@ from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
 from meshcron.web import confirmations, job_status, saved_advice
-from meshcron.web.page import Page, unknown_action
+from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
 from meshcron.web.problems import problems_of
 from meshcron.web.run_now import asks_first
 from meshcron.web.widgets import chain, charts, job_summary, links, where
-from meshcron.web.widgets.form_fields import FormFields
+from meshcron.web.widgets.form_fields import FormFields, message
 from meshcron.web.widgets.job_fields import variables
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.text import DELETION, Times, end_of_pause, schedule_words
@@ -50,14 +50,24 @@ class JobPage(Page):
 
     async def get(self, name: str) -> None:
         """Shows the job. If that fails, the page still has the cause and the buttons that repair the job."""
+        await self._show_contained(name)
+
+    async def _show_contained(self, name: str, run_error: MeshcronError | None = None) -> None:
         advice = await saved_advice.shown(self, name)
         attributes, statuses = self._attributes(name), self.job_cache.statuses(self.context.wall_clock_us())
         with Contained(attributes.job.name, statuses.errors):
-            await self._show(attributes, statuses, advice)
+            await self._show(attributes, statuses, advice, run_error)
             return
         self.show_page("job_with_error.html", attributes.job.name, job=attributes.job, status=statuses.of(attributes))
 
-    async def _show(self, attributes: JobAttributes, statuses: Statuses, advice: list[tuple[str, str, str]]) -> None:
+    async def _show(
+        self,
+        attributes: JobAttributes,
+        statuses: Statuses,
+        advice: list[tuple[str, str, str]],
+        run_error: MeshcronError | None,
+    ) -> None:
+        """With a `run_error`, the form "Run with" is open and has the input of this request."""
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
@@ -92,6 +102,8 @@ class JobPage(Page):
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
             place=where.found(job, service.cluster.member_views()),
             machines=allowed_machines(service, self.caller, job),
+            run_with=self.form() if run_error else {},
+            run_error=message(run_error, "env") if run_error else "",
             notes=MachineNotes(service).of(view.uid),
             notes_shown=NOTES_SHOWN,
             seen=mark_of(job),
@@ -113,11 +125,7 @@ class JobPage(Page):
         service, form, name = self.context.service, self.form(), self._attributes(name).job.name
         match form.get("do"):
             case "run":
-                env = forms.run_form({"env": variables(form.get("env", ""))})
-                if asks_first(self, [name], links.job_url(name), [(key, form.get(key, "")) for key in ("env", "on")]):
-                    return
-                started = await run_job(service, self.caller, name, env=env, on=(form["on"],) if form.get("on") else ())
-                self.go(links.page_url("runs", started.run_id, job=name))
+                await self._run(name, form)
             case "enable" | "disable" as action:
                 await set_disabled(service, self.caller, name, disabled=action == "disable")
                 self.go(saved_advice.after_toggle(service, links.job_url(name), [name]))
@@ -141,6 +149,22 @@ class JobPage(Page):
                 self.go(links.page_url("jobs"))
             case _:
                 raise unknown_action()
+
+    async def _run(self, name: str, form: Form) -> None:
+        """After an error in the variables, the form keeps its input."""
+        try:
+            env = forms.run_form({"env": variables(form.get("env", ""))})
+            if asks_first(self, [name], links.job_url(name), [(key, form.get(key, "")) for key in ("env", "on")]):
+                return
+            machines = (form["on"],) if form.get("on") else ()
+            started = await run_job(self.context.service, self.caller, name, env=env, on=machines)
+        except (InvalidRequest, Forbidden) as error:
+            if not form.get("env"):
+                raise
+            self.set_status(self.context.refusal(error, self.request.headers).status)
+            await self._show_contained(name, error)
+        else:
+            self.go(links.page_url("runs", started.run_id, job=name))
 
     async def _ping_url(self, name: str, *, is_confirmed: bool) -> None:
         """Shows a new ping URL in the response itself, because no later page can show it."""

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from meshcron.containment import Contained
 from meshcron.domain.model import Job, without_counts
-from meshcron.errors import Conflict, MeshcronError
+from meshcron.errors import Conflict, InvalidRequest, MeshcronError
 from meshcron.pacing import paced
 from meshcron.service.actions.jobs import delete_job, set_disabled
 from meshcron.service.actions.pauses import pause_job
@@ -30,6 +30,7 @@ from meshcron.web.job_status import ALIASES, FILTERS, RANKS, count_groups, is_in
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.run_now import asks_first
 from meshcron.web.widgets import charts, links, where
+from meshcron.web.widgets.form_fields import message
 from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause, schedule_and_zone
 
@@ -145,6 +146,8 @@ class JobsPage(Page):
         chosen = await self._sorted(chosen, sort, statuses, now_us)
         chosen.sort(key=lambda listed: (not headings[listed.uid], headings[listed.uid]))
 
+        if begin >= len(chosen):  # the jobs of this page were deleted, or no longer match
+            begin = max(0, len(chosen) - 1) // PAGE_JOBS * PAGE_JOBS
         rows = [
             self._row(listed, statuses[listed.uid], headings[listed.uid], offline, finder)
             async for listed in paced(chosen[begin : begin + PAGE_JOBS])
@@ -189,13 +192,20 @@ class JobsPage(Page):
         if action in {"delete", "ask"}:
             self.check_role("editor")
         if action in CONFIRMATIONS:
-            self.show_page(*CONFIRMATIONS[action], names=names, back=url)
+            self.show_page(*CONFIRMATIONS[action], names=names, back=url, until="", error="")
             return
         if action not in ACTIONS:
             raise unknown_action()
         if action == "run" and asks_first(self, names, url, [("pick", name) for name in names]):
             return
-        until_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
+        try:
+            until_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
+        except InvalidRequest as error:
+            self.set_status(self.context.refusal(error, self.request.headers).status)
+            self.show_page(
+                *CONFIRMATIONS["ask-pause"], names=names, back=url, until=form["until"], error=message(error)
+            )
+            return
         failed = []
         for name in names:
             try:

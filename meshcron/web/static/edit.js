@@ -1,4 +1,5 @@
 // Keeps the job form, its YAML and the preview in sync while the user types. Without JavaScript, a button does that.
+import {draftOf, isPosted} from './drafts.js';
 import {$} from './frame.js';
 
 const DEBOUNCE_MS = 250, ROWS_MAX = 30, UNFILTERED_MAX = 8;
@@ -105,20 +106,20 @@ form.addEventListener('input', event => {
   timer = setTimeout(check, DEBOUNCE_MS);
 });
 
-// Restore the input after the user had to sign in again. Otherwise propose the browser's time zone for a new job.
-const storageKey = location.pathname + location.search, saved = sessionStorage.getItem(storageKey);
+// A restored list gets the order of its draft, because another order would count as an edit.
+function orderPicks(list, values) {
+  const inputs = [...list.querySelectorAll('input')];
+  const ordered = values.map(value => inputs.find(input => input.value === value)).filter(Boolean);
+  list.prepend(...ordered.map(input => input.closest('label') ?? input));
+}
+
+// Preview the input that drafts.js has restored. Otherwise propose the browser's time zone for a new job.
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? 'UTC';
-sessionStorage.removeItem(storageKey);
-if (saved && document.referrer.includes('/ui/login')) {
-  const values = new URLSearchParams(saved);
-  for (const [name, value] of values) {
-    const boxes = picks(form, name)?.querySelectorAll('[type=checkbox]');
-    if (boxes) boxes.forEach(box => box.checked = values.getAll(name).includes(box.value));
-    else if (name !== 'form_key' && control(form, name)) setValue(control(form, name), value);
-  }
+if (draftOf(form) && !isPosted) {
+  for (const [name, values] of Object.entries(draftOf(form))) if (picks(form, name)) orderPicks(picks(form, name), values);
+  form.noValidate = form.elements.executor.value === 'monitor';
   check();
 } else if ('proposeZone' in form.dataset && !form.elements.timezone.value && !/^(Etc\/)?(UTC|Unknown)$/.test(zone)) {
   form.elements.timezone.value = zone;
   check();
 }
-addEventListener('pagehide', () => sessionStorage.setItem(storageKey, new URLSearchParams(new FormData(form))));

@@ -1,9 +1,23 @@
 // Shared by all pages: live updates, the clock and keyboard shortcuts. Every page also works without this file.
+import {interruptedUrl, restoreDrafts, startVisit} from './drafts.js';
+
 export const $ = (selector, from = document) => from.querySelector(selector);
 export const $$ = (selector, from = document) => [...from.querySelectorAll(selector)];
 
 const ASK_MS = 2000, RENEW_MS = 15000, STALE_MS = 30000, REST_MS = 1000;
 const SHARE = 30, REST_MAX_MS = 10000; // slow responses are requested less often, to spare a busy agent
+
+// ---- The form key changes with each sign-in. A new page tells the other tabs, so that their forms stay valid.
+const formKey = page => $('[name=form_key]', page)?.value;
+function setFormKey(key) {
+  if (key) for (const input of $$('[name=form_key]')) input.value = key;
+}
+const tabs = new BroadcastChannel(new URL('../..', import.meta.url).pathname);
+if (document.body.dataset.state) tabs.postMessage(formKey(document)); // only if the user is signed in
+tabs.addEventListener('message', event => {
+  setFormKey(event.data);
+  if ($('main.login [name=token]') && interruptedUrl()) location.replace(interruptedUrl());
+});
 
 // ---- Live updates: fetch the page again, and replace the parts that differ.
 let heard = Date.now(), renewed = heard, took = 0; // the last response, the last full page, and its duration
@@ -29,6 +43,7 @@ function update(part, fresh, button) {
   const focused = document.activeElement, id = part.contains(focused) && identity(focused);
   const alike = within => $$('a, button, summary', within).filter(one => identity(one) === id);
   const at = id && alike(part).indexOf(focused), top = button?.getBoundingClientRect().top;
+  restoreDrafts(fresh);
   part.replaceWith(fresh);
   const hasMoved = top !== button?.getBoundingClientRect().top;
   if (hasMoved) {
@@ -63,6 +78,7 @@ export async function renew(anyway = true) {
     : stale ? `No response since ${new Date(heard).toTimeString().slice(0, 8)}, retrying` : 'Live';
   for (const place of $$('[data-live]')) place.textContent = status;
   if (!page) return;
+  setFormKey(formKey(page));
   document.title = page.title;
   $('link[rel=icon]').href = $('link[rel=icon]', page).href;
   const button = pointed();
@@ -142,16 +158,23 @@ if (zone && !zoneInput.value && !/^(Etc\/)?(UTC|Unknown)$/.test(zone)) zoneInput
 
 // ---- Jobs: "Select all", and the number of selected jobs.
 document.documentElement.classList.add('script');
-document.addEventListener('change', event => {
-  const form = event.target.closest('form:has(.bulk)');
-  if (!form) return;
+function countSelected(form) {
   const all = $('[data-all]', form), boxes = $$('[name=pick]', form);
-  if (event.target === all) for (const box of boxes) box.checked = all.checked;
   const count = boxes.filter(box => box.checked).length;
   all.checked = count === boxes.length;
   all.indeterminate = count > 0 && !all.checked;
   $('output', form).textContent = count;
+}
+document.addEventListener('input', ({target}) => {
+  const form = target.closest('form:has(.bulk)');
+  if (!form) return;
+  if (target.matches('[data-all]')) for (const box of $$('[name=pick]', form)) box.checked = target.checked;
+  countSelected(form);
 });
+
+// ---- Restore the user's input. It replaces what was proposed above.
+startVisit();
+if ($('[name=pick]:checked')) countSelected($('form:has(.bulk)'));
 
 // ---- Keys: "/" searches, "j" and "k" move through rows, Escape leaves a field.
 document.addEventListener('keydown', event => {
