@@ -160,7 +160,7 @@ class Root(Group):
         if sys.platform == "win32":
             from meshcron.cli.base import windows  # noqa: PLC0415 - only Windows needs it
 
-            windows.write_utf_8()
+            windows.prepare()
             extra["windows_expand_args"] = False  # `*`, `~` and `$HOME` in a job's command are for the job's shell
         for stream in (sys.stdout, sys.stderr):
             if isinstance(stream, io.TextIOWrapper):  # an unencodable character must not abort the command

@@ -1,16 +1,30 @@
-"""Adapts the arguments and the output of a command to Windows. Other systems never import this module."""
+"""Adapts the arguments, variables and output of a command to Windows. Other systems never import this module."""
 
 from __future__ import annotations
 
+import ctypes
 import io
 import os
+import re
 import sys
 from collections.abc import Sequence
 
 from meshcron.cli.base.failures import USAGE, Failure
 
+OUTPUT_HANDLES = (-11, -12)
+"""The arguments of GetStdHandle for stdout and stderr."""
 
-def write_utf_8() -> None:
+ENABLE_VIRTUAL_TERMINAL_PROCESSING = 4
+
+
+def prepare() -> None:
+    """Adapt the streams and the variables of this process, before a command runs."""
+    _write_utf_8()
+    _enable_colors()
+    _unquote_variables()
+
+
+def _write_utf_8() -> None:
     """Use UTF-8 for files and pipes, unless PYTHONIOENCODING names another encoding.
 
     The default is a legacy code page. It lacks most characters, and a job's output between our lines is UTF-8 anyway.
@@ -20,15 +34,36 @@ def write_utf_8() -> None:
             stream.reconfigure(encoding="utf-8")
 
 
+def _enable_colors() -> None:
+    """Let the console interpret escape sequences. Unlike Windows Terminal, the classic one would print them."""
+    if sys.platform == "win32" and any(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
+        kernel, mode = ctypes.WinDLL("kernel32"), ctypes.c_ulong()
+        for number in OUTPUT_HANDLES:
+            handle = ctypes.c_void_p(kernel.GetStdHandle(number))
+            if kernel.GetConsoleMode(handle, ctypes.byref(mode)):
+                kernel.SetConsoleMode(handle, mode.value | ENABLE_VIRTUAL_TERMINAL_PROCESSING)
+
+
+def _unquote_variables() -> None:
+    """cmd.exe keeps the quotes of `set MESHCRON_TOKEN="..."`. No URL or token begins or ends with one."""
+    for name in ("MESHCRON_URL", "MESHCRON_TOKEN"):
+        if name in os.environ:
+            os.environ[name] = os.environ[name].strip("\"' ")
+
+
 def refuse_single_quotes(args: Sequence[str]) -> None:
     """Raise Failure for `'@every 5m'` in cmd.exe, which keeps single quotes, and splits the text between them.
 
     The manual and our hints use single quotes. A command in them would be stored, and fail only when it runs.
     """
     for start, first in enumerate(args):
-        if not first.startswith("'") or first.count("'") != 1:
-            continue
-        for end, last in enumerate(args[start + 1 :], start + 1):
-            if last.endswith("'"):
-                text = " ".join(args[start : end + 1])[1:-1]
-                raise Failure(f'cmd.exe does not treat single quotes as quotes. Try: "{text}"', USAGE)
+        if re.fullmatch(r"'@\w+'", first):
+            raise _needs_double_quotes(first)
+        if first.startswith("'") and first.count("'") == 1:
+            for end, last in enumerate(args[start + 1 :], start + 1):
+                if last.endswith("'"):
+                    raise _needs_double_quotes(" ".join(args[start : end + 1]))
+
+
+def _needs_double_quotes(quoted: str) -> Failure:
+    return Failure(f'cmd.exe does not treat single quotes as quotes. Try: "{quoted[1:-1]}"', USAGE)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import json
 import re
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -68,6 +69,10 @@ def _files(path: str) -> Iterator[tuple[str, bytes]]:
     found = [path]
     if path != STDIN and given.is_dir():
         found = [str(each) for each in sorted(given.rglob("*")) if _is_job_file(each, given)]
+    elif sys.platform == "win32" and "*" in given.name:  # no shell has expanded it
+        found = sorted(str(file) for file in given.parent.glob(given.name.replace("**", "*")) if file.is_file())
+        if not found:
+            raise FileError(path, "no file matches this pattern")
     if not found:
         raise FileError(path, f"no file in this directory ends in {', '.join(SUFFIXES)}")
     for file in found:

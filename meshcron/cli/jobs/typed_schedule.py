@@ -19,7 +19,7 @@ from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.errors import InvalidSchedule
 from meshcron.text import durations
 
-LOCAL_TIME = " --tz local"
+LOCAL_TIME = " --tz ZONE" if sys.platform == "win32" else " --tz local"  # Windows has other names for its zones
 EXAMPLE = f"'0 3 * * *'{LOCAL_TIME}"
 
 FIELD = re.compile(r"[0-9*][0-9*/,-]*")

@@ -37,6 +37,7 @@ SESSION = (
     ("acknowledge hello", 0, "hello"),
     ("export hello", 0, "Grüße"),
     ("apply notepad.yaml", 0, "1 created"),
+    ("apply *.missing", 2, "*.missing"),
     ("edit missing", 3, "missing"),
     ("import dkron dkron.json --dry-run", 0, "imported"),
     ("import crontab --help", 0, "--all-agents"),

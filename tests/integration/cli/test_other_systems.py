@@ -5,18 +5,21 @@
 
 from __future__ import annotations
 
+import errno
 import subprocess
 import sys
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
-from meshcron.cli.base import client, groups, local, windows
+from meshcron.cli.base import client, groups, local, times, windows
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.root import root
+from tests import time32
 from tests.integration.agent.real_agent import RealAgent, environment
 from tests.integration.cli import client_commands
 from tests.integration.cli.client_commands import LINUX_COMMANDS, PROGRAM, SESSION, RunProgram
@@ -24,6 +27,8 @@ from tests.integration.cli.other_system import reduced
 from tests.ports import HERE, free_ports
 from tests.systemd import layers
 from tests.unit.cli.command_tree import leaves
+
+YEAR_3001 = 32_535_216_000
 
 
 @pytest.fixture
@@ -91,6 +96,7 @@ def test_shell_completion_on_a_mac_lists_the_refused_commands_too(monkeypatch: p
     ("args", "suggestion"),
     [
         (["add", "a", "'0", "3", "*", "*", "*'", "--", "true"], '"0 3 * * *"'),
+        (["add", "a", "'@daily'", "--", "true"], '"@daily"'),
         (["exec", "--", "'df", "-h'"], '"df -h"'),
     ],
 )
@@ -103,6 +109,19 @@ def test_single_quotes_that_cmd_exe_has_kept_are_refused(args: list[str], sugges
 @pytest.mark.parametrize("args", [["echo 'a b'"], ["'/my dir/run' now", "'b'"], ["'tis", "true"], ["it's", "James'"]])
 def test_other_single_quotes_are_accepted(args: list[str]) -> None:
     windows.refuse_single_quotes(["exec", "--", *args])
+
+
+@pytest.mark.parametrize("day", ["1969-12-31", "9999-12-30"])
+def test_local_times_work_where_windows_cannot_convert_them(day: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def check_as_windows(unix_seconds: float) -> None:
+        if not 0 <= unix_seconds < YEAR_3001:
+            raise OSError(errno.EINVAL, "Invalid argument")
+
+    time32.limit_time_to_32_bits(monkeypatch)
+    monkeypatch.setattr(time32, "_check", check_as_windows)
+    instant_us = int(datetime.fromisoformat(day).timestamp()) * 10**6
+    assert times.absolute(instant_us, utc=False) == f"{day} 00:00:00"
+    assert times.instant("--until", day, 0) == times.iso(instant_us)
 
 
 @pytest.mark.named

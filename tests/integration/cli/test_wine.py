@@ -73,10 +73,10 @@ class Laptop:
         return self.run(["wine", "cmd", "/c", "line.bat"], code=code)
 
     def interrupt_on_console(self, args: list[str], awaited: str) -> tuple[int, str]:
-        """Run a command on a console, and press Ctrl-C when it has printed a text. Returns its code and the screen."""
+        """Run Python on a console, and press Ctrl-C when it has printed a text. Returns its code and the screen."""
         keyboard, terminal = pty.openpty()
         fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, 200, 0, 0))
-        command = ["setsid", "--ctty", *self.python, "-m", "meshcron", *args]
+        command = ["setsid", "--ctty", *self.python, *args]
         process = subprocess.Popen(command, stdin=terminal, stdout=terminal, stderr=terminal, env=self.variables)
         received = bytearray()
 
@@ -118,7 +118,7 @@ def test_text_that_is_not_ascii_survives_arguments_pipes_and_files(laptop: Lapto
         assert TEXT in (laptop.directory / "saved.yaml").read_text()
 
     laptop.meshcron("rm", "hello")
-    assert "1 created" in laptop.meshcron("apply", "saved.yaml")
+    assert "1 created" in laptop.meshcron("apply", "*.yaml")
     assert "hello" in laptop.meshcron("ls")
     assert agent.call("GET", "/v1/jobs/hello")["command"] == f"echo {TEXT}"
 
@@ -134,6 +134,7 @@ def test_the_command_of_a_job_is_not_expanded_on_the_client(laptop: Laptop, agen
 def test_cmd_exe_needs_double_quotes(laptop: Laptop, agent: RealAgent) -> None:
     assert 'Try: "echo hello"' in laptop.cmd("add hello @manually -- 'echo hello'", code=2)
     assert agent.jobs() == []
+    laptop.variables |= {"MESHCRON_URL": f'"{agent.url}"', "MESHCRON_TOKEN": f'"{agent.token}"'}  # as `set` keeps them
     laptop.cmd('add hello "0 3 * * *" -- "echo hello"')
     assert agent.call("GET", "/v1/jobs/hello")["schedule"] == "0 3 * * *"
 
@@ -149,6 +150,17 @@ def test_ui_opens_a_link_that_signs_in(laptop: Laptop, agent: RealAgent) -> None
     assert "HttpOnly" in response.headers["Set-Cookie"]
 
 
+def test_edit_accepts_the_file_as_notepad_saves_it(laptop: Laptop, agent: RealAgent) -> None:
+    agent.add("hello", "echo before")
+    (laptop.directory / "editor.py").write_text(
+        "import sys, pathlib; file = pathlib.Path(sys.argv[1]); "
+        f"file.write_text(file.read_text('utf-8-sig').replace('before', {TEXT!r}), 'utf-8-sig')"
+    )
+    laptop.variables["EDITOR"] = "python editor.py"
+    laptop.meshcron("edit", "hello")
+    assert agent.call("GET", "/v1/jobs/hello")["command"] == f"echo {TEXT}"
+
+
 def test_a_closed_pipe_ends_a_command_silently(laptop: Laptop, agent: RealAgent) -> None:
     agent.add("hello")
     script = (
@@ -158,15 +170,32 @@ def test_a_closed_pipe_ends_a_command_silently(laptop: Laptop, agent: RealAgent)
     assert laptop.run([*laptop.python, "-c", script], code=1) == ""
 
 
+def test_a_command_lets_the_console_interpret_colors(laptop: Laptop) -> None:
+    script = """
+import atexit, ctypes, time
+from meshcron.cli import main
+
+@atexit.register
+def print_mode():
+    kernel, mode = ctypes.windll.kernel32, ctypes.c_ulong()
+    kernel.GetConsoleMode(kernel.GetStdHandle(-11), ctypes.byref(mode))
+    print(f"interprets={bool(mode.value & 4)};done")
+    time.sleep(60)
+
+main()
+"""
+    assert "interprets=True" in laptop.interrupt_on_console(["-c", script, "ls"], ";done")[1]
+
+
 def test_ctrl_c_ends_the_wait_for_a_silent_job_and_the_job_continues(laptop: Laptop, agent: RealAgent) -> None:
     """The output must appear while the job runs."""
     release = laptop.directory / "release"
     agent.add("slow", f"echo Grüße; {until_there(release)}")
     try:
-        code, screen = laptop.interrupt_on_console(["run", "slow", "--wait"], "Grüße")
+        code, screen = laptop.interrupt_on_console(["-m", "meshcron", "run", "slow", "--wait"], "Grüße")
         assert code == 130
         assert "running" in screen
-        assert laptop.interrupt_on_console(["output", "slow", "-f"], "Grüße")[0] == 130
+        assert laptop.interrupt_on_console(["-m", "meshcron", "output", "slow", "-f"], "Grüße")[0] == 130
         assert [execution["status"] for execution in agent.executions("slow")] == ["running"]
     finally:
         release.touch()

@@ -47,7 +47,7 @@ class Wine:
             "LANG": "C.UTF-8",
             "WINEPREFIX": str(directory / "prefix"),
             "WINEDEBUG": "-all",
-            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
+            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
             "WINEPATH": f"{windows_path(self.python.parent)};{windows_path(self.python.parent / 'Library/bin')}",
             "PYTHONPATH": windows_path(layers.CHECKOUT),
             "PYTHONPYCACHEPREFIX": windows_path(directory / "bytecode"),
