@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from unittest.mock import patch
 from zoneinfo import ZoneInfo
@@ -19,6 +19,7 @@ from meshcron.errors import InvalidSchedule
 
 SECOND_US = 1_000_000
 DAY_US = 86_400 * SECOND_US
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)  # on 32 bits, `fromtimestamp` ends in 2038
 
 
 def us(text: str, zone: str = "UTC", fold: int = 0) -> int:
@@ -421,7 +422,7 @@ def test_the_crontab_days_option_combines_the_two_day_fields_as_cron_does(text: 
     start = us("2026-12-18 12:00")
     crontab = parse(text, crontab_days=True)
     ticks = next_n(crontab, start, 4)
-    assert [f"{datetime.fromtimestamp(tick // SECOND_US, UTC):%F}" for tick in ticks] == days.split()
+    assert [f"{EPOCH + timedelta(microseconds=tick):%F}" for tick in ticks] == days.split()
     assert crontab.latest_before(ticks[3] - 1, 0) == ticks[2]
     assert words in crontab.describe()
     assert crontab_days_matter(crontab)
@@ -436,7 +437,7 @@ def test_the_crontab_days_option_combines_the_two_day_fields_as_cron_does(text: 
 def test_crontab_days_agrees_with_debian_cron(day: str, weekday: str, start: int) -> None:
     """The oracle is cronsim, which implements the rules of Debian's cron and shares no code with meshcron."""
     text = f"0 0 {day} * {weekday}"
-    search = CronSim(text, datetime.fromtimestamp(start // SECOND_US, UTC))
+    search = CronSim(text, EPOCH + timedelta(seconds=start // SECOND_US))
     expected = [int(tick.timestamp()) * SECOND_US for tick in islice(search, 8)]
     assert next_n(parse(text, crontab_days=True), start - start % SECOND_US, 8) == expected
 

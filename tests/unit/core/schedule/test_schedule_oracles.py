@@ -22,6 +22,7 @@ from meshcron.core.schedule.schedule import next_n, parse
 
 HOUR_S, DAY_S = 3600, 86_400
 SECOND_US = 1_000_000
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)  # on 32 bits, `fromtimestamp` ends in 2038
 NEAR_S = 3 * HOUR_S  # how far around a change the brute-force scan looks
 TICKS_MAX = 60  # compared per example
 
@@ -193,7 +194,7 @@ def jobs(change: Change, *, seconds: bool) -> st.SearchStrategy[Job]:
     """A strategy for jobs that are likely to have ticks near the clock change."""
     readings = (change.at + change.before, change.at + change.after)
     hours = sorted({(reading // HOUR_S + around) % 24 for reading in readings for around in (-1, 0, 1)})
-    date = datetime.fromtimestamp(readings[0], UTC)
+    date = EPOCH + timedelta(seconds=readings[0])
     days = st.one_of(st.just(EVERY_DAY), fields(1, 31, [date.day, min(date.day + 1, 28)]))
     weekdays = st.one_of(st.just(EVERY_WEEKDAY), fields(0, 6, [date.isoweekday() % 7]))
     few = st.sampled_from([(0,), (0,), (30,), (0, 59), (7, 20, 41)]).map(
@@ -505,7 +506,7 @@ def test_ticks_in_utc_agree_with_cronsim(data: st.DataObject, begin: int, second
     """The start time is random, from 1970 to 2096."""
     job = data.draw(jobs(Change("UTC", begin, 0, 0), seconds=seconds))
     ours = next_n(parse(job.text), begin * SECOND_US, 20)
-    search = CronSim(spelled_for_cronsim(job).text, datetime.fromtimestamp(begin, UTC))
+    search = CronSim(spelled_for_cronsim(job).text, EPOCH + timedelta(seconds=begin))
     assert ours == [int(next(search).timestamp()) * SECOND_US for _ in range(20)], job.text
 
 
