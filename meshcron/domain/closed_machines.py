@@ -36,25 +36,25 @@ def closed_note(names: Sequence[str]) -> str:
 
 def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str:
     """Warn if only closed ports keep the cluster from having a voter that is always on, or three voters; else ""."""
-    servers = [one for one in candidates if not is_sometimes_offline(one.facts)]
-    known_servers = [one for one in servers if one.facts]
+    servers = [candidate for candidate in candidates if not is_sometimes_offline(candidate.facts)]
+    known_servers = [server for server in servers if server.facts]
     # A voter has no `closed_ports`, and a server with open ports is about to take over the votes.
     # On etcd, a server becomes the leader without a vote.
-    if known_servers and all(one.closed_ports for one in servers) and not on_etcd:
-        voters = _listed([one.name for one in candidates if one.is_voter])
-        names = _listed([one.name for one in known_servers])
+    if known_servers and all(server.closed_ports for server in servers) and not on_etcd:
+        voters = _listed([candidate.name for candidate in candidates if candidate.is_voter])
+        names = _listed([server.name for server in known_servers])
         return (
             f"every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile. "
             f"Try: allow inbound {_ports(known_servers)} on {names}, so that the votes move there"
         )
-    if sum(one.is_voter for one in candidates) >= VOTERS_MIN:
+    if sum(candidate.is_voter for candidate in candidates) >= VOTERS_MIN:
         return ""
     # A laptop gets no vote beside a server, whatever its firewall does.
     able = servers or candidates
-    closed = [one for one in able if one.closed_ports]
+    closed = [candidate for candidate in able if candidate.closed_ports]
     if not len(able) - len(closed) < VOTERS_MIN <= len(able):
         return ""
-    names = _listed([one.name for one in closed])
+    names = _listed([candidate.name for candidate in closed])
     ports = _ports(closed)
     return (
         f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}. "
@@ -63,7 +63,7 @@ def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str
 
 
 def _ports(closed: Sequence[Candidate]) -> str:
-    return tcp_ports(sorted({port for one in closed for port in one.closed_ports}))
+    return tcp_ports(sorted({port for candidate in closed for port in candidate.closed_ports}))
 
 
 def _listed(names: Sequence[str]) -> str:

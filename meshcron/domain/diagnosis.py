@@ -79,14 +79,14 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
     @property
     def fullest(self) -> EtcdEndpoint | None:
         """The member that is closest to its quota. If one member reaches it, all of etcd refuses writes."""
-        known = [one for one in self.endpoints if one.used_percent is not None]
-        return max(known, key=lambda one: one.size_bytes / one.quota_bytes, default=None)
+        known = [endpoint for endpoint in self.endpoints if endpoint.used_percent is not None]
+        return max(known, key=lambda endpoint: endpoint.size_bytes / endpoint.quota_bytes, default=None)
 
     def summary(self) -> str:
         """For example `3 of 3 endpoints healthy, 12% of the quota used`."""
         if not self.endpoints:
             return "not checked yet"
-        healthy, total = sum(not one.problem for one in self.endpoints), len(self.endpoints)
+        healthy, total = sum(not endpoint.problem for endpoint in self.endpoints), len(self.endpoints)
         used = f", {self.fullest.used_percent}% of the quota used" if self.fullest else ""
         quota = ", quota exceeded" if self.quota_exceeded else used
         return f"{healthy} of {total} endpoint{'s' * (total != 1)} healthy{quota}"
@@ -98,9 +98,9 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
             return
         if self.warning:
             yield self.warning
-        for one in self.endpoints:
-            if one.problem:
-                yield f"etcd at {one.address} is unavailable: {one.problem}; repair that member, or correct ledger"
+        for endpoint in self.endpoints:
+            if endpoint.problem:
+                yield f"etcd at {endpoint.address} is unavailable: {endpoint.problem}; repair that member, or correct ledger"
         if (fullest := self.fullest) and (fullest.used_percent or 0) >= QUOTA_WARNING_PERCENT:
             yield (
                 f"etcd at {fullest.address} uses {fullest.used_percent}% of its quota, and only standalone jobs start "

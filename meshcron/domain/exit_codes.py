@@ -20,14 +20,14 @@ Json = TypeVar("Json", bound=Mapping[str, Any])
 def last_attempts(executions: Iterable[Json]) -> list[Json]:
     """The executions that no retry has replaced. They decide the result of the run."""
     return results.last_attempts(
-        executions, lambda each: results.Attempt(each["attempt"], each["node_name"], each["status"])
+        executions, lambda execution: results.Attempt(execution["attempt"], execution["node_name"], execution["status"])
     )
 
 
 def first_failure(attempts: Iterable[Json]) -> Json | None:
     """The first of the last attempts whose code is not 0. The machines that a failed rollout skipped come last."""
-    causes = sorted(attempts, key=lambda each: each["reason"].startswith(ROLLOUT_FAILED))
-    return next((each for each in causes if _code(each)), None)
+    causes = sorted(attempts, key=lambda attempt: attempt["reason"].startswith(ROLLOUT_FAILED))
+    return next((attempt for attempt in causes if _code(attempt)), None)
 
 
 def exit_code(attempts: Iterable[Mapping[str, Any]]) -> int:

@@ -129,7 +129,7 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     @property
     def is_unreported(self) -> bool:
         """Whether the machine has been silent beyond the start deadline. That explains all later times too."""
-        return any(one.status == UNREPORTED for one in self.problems)
+        return any(problem.status == UNREPORTED for problem in self.problems)
 
 
 class OpenRun(Struct, frozen=True, omit_defaults=True):
@@ -193,5 +193,5 @@ def is_alert_acknowledged(job: Job, health: Health) -> bool:
 def problems_of(job: Job, health: Health) -> tuple[Problem, ...]:
     """The problems in a record that the job does not tolerate."""
     if health.problems and has_age_limit(job):
-        return tuple(one for one in health.problems if one.kind != "missed")
+        return tuple(problem for problem in health.problems if problem.kind != "missed")
     return health.problems

@@ -74,7 +74,7 @@ class Invitation(Struct, frozen=True, kw_only=True):
             return f"the invitation has expired; {again}"
         if len(self.used_by) >= self.uses and not self.was_used_by(use.public_key):
             return f"the invitation has already been used; {again}"
-        if any(one.name == use.name and one.public_key != use.public_key for one in members):
+        if any(member.name == use.name and member.public_key != use.public_key for member in members):
             return (
                 f'the cluster already has a machine named "{use.name}"; rename this one with "meshcron config set name '
                 f'NAME", or run "meshcron members rm {use.name}" in the cluster if that machine is gone. '

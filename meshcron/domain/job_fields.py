@@ -815,7 +815,7 @@ FIELDS = (
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 
-ALL_FIELDS = {one.key: one for field in FIELDS for one in (field, *field.members)}
+ALL_FIELDS = {field_or_member.key: field_or_member for field in FIELDS for field_or_member in (field, *field.members)}
 """The fields and their members, by key."""
 
 MONITOR_KEYS = frozenset(

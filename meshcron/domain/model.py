@@ -283,7 +283,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
 def notified_receivers(job: Job, receivers: Mapping[str, Receiver]) -> list[str]:
     """The names of the receivers that are notified about a job. Mail to the owner requires an `owner_email`."""
     named = job.notify.to if job.notify else None
-    names = [name for name, one in receivers.items() if one.every_job] if named is None else named
+    names = [name for name, receiver in receivers.items() if receiver.every_job] if named is None else named
     return [name for name in names if name in receivers and (receivers[name].to or job.owner_email)]
 
 

@@ -70,22 +70,22 @@ def cause_of(status: str, exit_code: int | None, output_tail: str) -> Cause | No
 def merged(causes: Sequence[Cause]) -> Cause:
     """One cause for several with the same key: the first, with its exit code only if all have that code."""
     first = causes[0]
-    return first if all(one.exit_code == first.exit_code for one in causes) else first._replace(exit_code=None)
+    return first if all(cause.exit_code == first.exit_code for cause in causes) else first._replace(exit_code=None)
 
 
 def grouped(
     items: Iterable[T], job: Callable[[T], str], cause: Callable[[T], Cause | None]
 ) -> tuple[list[Group[T]], list[T]]:
     """The groups, largest first, and the items that are in none. Items keep their order."""
-    pairs = [(cause(one), one) for one in items]
+    pairs = [(cause(item), item) for item in items]
     alike: dict[str, list[tuple[Cause, T]]] = {}
-    for found, one in pairs:
+    for found, item in pairs:
         if found:
-            alike.setdefault(found.key, []).append((found, one))
+            alike.setdefault(found.key, []).append((found, item))
     groups = {
-        key: Group(merged([found for found, _ in some]), tuple(sorted(names)), tuple(one for _, one in some))
+        key: Group(merged([found for found, _ in some]), tuple(sorted(names)), tuple(item for _, item in some))
         for key, some in alike.items()
-        if len(names := {job(one) for _, one in some}) >= JOBS_MIN
+        if len(names := {job(item) for _, item in some}) >= JOBS_MIN
     }
     largest_first = sorted(groups.values(), key=lambda group: (-len(group.jobs), group.jobs))
-    return largest_first, [one for found, one in pairs if not (found and found.key in groups)]
+    return largest_first, [item for found, item in pairs if not (found and found.key in groups)]

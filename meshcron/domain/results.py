@@ -87,17 +87,17 @@ def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) 
     Skipped ones count only if there are no others, or if they are gaps in what would be a success.
     """
     every = list(executions)
-    started = {(one.machine, one.number) for one in map(attempt_of, every) if one.status != "skipped"}
+    started = {(attempt.machine, attempt.number) for attempt in map(attempt_of, every) if attempt.status != "skipped"}
 
     def as_counted(item: Item) -> Attempt:
         """A skipped attempt that its machine has repeated counts, or the repeat would replace another's failure."""
-        one = attempt_of(item)
-        is_repeated = one.status == "skipped" and (one.machine, one.number + 1) in started
-        return one._replace(status="lost") if is_repeated else one
+        attempt = attempt_of(item)
+        is_repeated = attempt.status == "skipped" and (attempt.machine, attempt.number + 1) in started
+        return attempt._replace(status="lost") if is_repeated else attempt
 
-    ran = last_attempts((one for one in every if as_counted(one).status != "skipped"), as_counted)
-    is_success = all(attempt_of(one).status == "success" for one in ran)
-    return [one for one in every if ran and is_success and attempt_of(one).is_gap] or ran or every
+    ran = last_attempts((execution for execution in every if as_counted(execution).status != "skipped"), as_counted)
+    is_success = all(attempt_of(execution).status == "success" for execution in ran)
+    return [execution for execution in every if ran and is_success and attempt_of(execution).is_gap] or ran or every
 
 
 def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
@@ -106,12 +106,12 @@ def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attem
     A retry replaces one failure of the previous attempt, preferably on its own machine. It replaces none if that
     attempt was lost on its machine, and has turned out to be a success.
     """
-    ordered = sorted(((attempt_of(one), one) for one in executions), key=lambda pair: pair[0].number)
+    ordered = sorted(((attempt_of(execution), execution) for execution in executions), key=lambda pair: pair[0].number)
     failures: defaultdict[int, list[int]] = defaultdict(list)
     for at, (attempt, _) in enumerate(ordered):
         if attempt.status in FAILURES:
             failures[attempt.number].append(at)
-    succeeded = {(one.machine, one.number) for one, _ in ordered if one.status == "success"}
+    succeeded = {(attempt.machine, attempt.number) for attempt, _ in ordered if attempt.status == "success"}
     replaced: set[int] = set()
     moved: list[Attempt] = []
     for retry, _ in ordered:
@@ -123,7 +123,7 @@ def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attem
         elif (retry.machine, retry.number - 1) not in succeeded:
             moved.append(retry)
     replaced.update(failures[retry.number - 1].pop(0) for retry in moved if failures[retry.number - 1])
-    return [one for at, (_, one) in enumerate(ordered) if at not in replaced]
+    return [execution for at, (_, execution) in enumerate(ordered) if at not in replaced]
 
 
 def worst(statuses: Iterable[str]) -> str:

@@ -33,17 +33,17 @@ def usable_protocol(current: int, reported: Iterable[int]) -> int:
 def described(machines: Sequence[Reported]) -> str:
     """`db1, nas (offline), pi (offline, version unknown)`."""
 
-    def with_notes(one: Reported) -> str:
-        notes = ["offline"] * (not one.is_online) + ["version unknown"] * (not one.protocol)
-        return f"{one.name} ({', '.join(notes)})" if notes else one.name
+    def with_notes(machine: Reported) -> str:
+        notes = ["offline"] * (not machine.is_online) + ["version unknown"] * (not machine.protocol)
+        return f"{machine.name} ({', '.join(notes)})" if notes else machine.name
 
-    return _listed([with_notes(one) for one in machines])
+    return _listed([with_notes(machine) for machine in machines])
 
 
 def remedy(machines: Sequence[Reported]) -> str:
     """What to do about machines that hold the protocol back."""
-    names = [one.name for one in machines]
-    offline = [one.name for one in machines if not one.is_online]
+    names = [machine.name for machine in machines]
+    offline = [machine.name for machine in machines if not machine.is_online]
     return f"start and upgrade {_listed(names)}, or {_removal(offline)}" if offline else _upgrade(names)
 
 
