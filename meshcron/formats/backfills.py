@@ -48,22 +48,30 @@ def is_backfill_time(catalog: _Catalog, name: str, time_us: int, now_us: int, *,
     if job is None or not job.job.listed or max(_problem_times(catalog, job), default=0) in (time_us, requested_us):
         return False
     jobs, seen = [job], {name}
-    for one in jobs:
-        jobs += filter(None, map(catalog.named, set(one.job.parent_jobs) - seen))
-        seen.update(one.job.parent_jobs)
-    return any(other_us > time_us for one in jobs for other_us in _times(catalog, one, now_us))
+    for related_job in jobs:
+        jobs += filter(None, map(catalog.named, set(related_job.job.parent_jobs) - seen))
+        seen.update(related_job.job.parent_jobs)
+    return any(other_us > time_us for related_job in jobs for other_us in _times(catalog, related_job, now_us))
 
 
 def _problem_times(catalog: _Catalog, job: _Job) -> Iterator[int]:
     for record in catalog.health.by_job.get(job.uid, {}).values():
-        yield from (one.as_of_wall_us or whole_second_us(one.due_wall_us) for one in record.problems)
+        yield from (problem.as_of_wall_us or whole_second_us(problem.due_wall_us) for problem in record.problems)
 
 
 def _times(catalog: _Catalog, job: _Job, now_us: int) -> Iterator[int]:
     """Yield the times of a job's latest runs. Of a success before protocol 8, only the end is known."""
-    ended_us = max((one.latest_wall_us for one in catalog.health.by_job.get(job.uid, {}).values()), default=0)
+    ended_us = max((record.latest_wall_us for record in catalog.health.by_job.get(job.uid, {}).values()), default=0)
     yield ended_us or whole_second_us(job.last_success_wall_us)
     yield from _problem_times(catalog, job)
     open_ = (catalog.open[id_] for id_ in job.open_ids)
-    yield from (logical_us(one) for one in open_ if one.status is Status.RUNNING or one.scheduled_wall_us <= now_us)
-    yield from (logical_us(one) for one in catalog.waiting_for(job.uid) if one.scheduled_wall_us <= now_us)
+    yield from (
+        logical_us(execution)
+        for execution in open_
+        if execution.status is Status.RUNNING or execution.scheduled_wall_us <= now_us
+    )
+    yield from (
+        logical_us(waiting_run)
+        for waiting_run in catalog.waiting_for(job.uid)
+        if waiting_run.scheduled_wall_us <= now_us
+    )

@@ -58,12 +58,16 @@ def stored_name(name: str, machines: Iterable[MachineContainers], protocol: int)
     that does not refer to exactly one container is returned unchanged.
     """
     machines = list(machines)
-    found = [(one, container) for one in machines for container in one.names.get(name, ())]
+    found = [(listing, container) for listing in machines for container in listing.names.get(name, ())]
     if protocol < Change.COMPOSE_PROJECTS or len(found) != 1:
         return name
     ((holder, container),) = found
     services = (full for full, theirs in holder.names.items() if PROJECT_SEPARATOR in full and container in theirs)
-    usable = (one for one in (*services, container) if CONTAINER_NAME.fullmatch(one) and not why_not_one(one, machines))
+    usable = (
+        candidate
+        for candidate in (*services, container)
+        if CONTAINER_NAME.fullmatch(candidate) and not why_not_one(candidate, machines)
+    )
     return next(usable, name)
 
 
@@ -71,31 +75,35 @@ def usable_names(machine: MachineContainers, protocol: int) -> list[str]:
     """The names to offer for the containers of a machine. From protocol 6, they are those that `stored_name` keeps."""
     single = {name: theirs[0] for name, theirs in machine.names.items() if len(theirs) == 1}
     if protocol < Change.COMPOSE_PROJECTS:
-        return sorted(name for name, one in single.items() if name == one or PROJECT_SEPARATOR not in name)
-    full = {one: name for name, one in single.items() if PROJECT_SEPARATOR in name and CONTAINER_NAME.fullmatch(name)}
-    return sorted(full.get(name, name) for name, one in single.items() if name == one)
+        return sorted(name for name, container in single.items() if name == container or PROJECT_SEPARATOR not in name)
+    full = {
+        container: name
+        for name, container in single.items()
+        if PROJECT_SEPARATOR in name and CONTAINER_NAME.fullmatch(name)
+    }
+    return sorted(full.get(name, name) for name, container in single.items() if name == container)
 
 
 def why_not_one(name: str, machines: Iterable[MachineContainers]) -> str:
     """Why a name does not refer to exactly one container on these machines; "" if it does."""
-    machines = sorted(machines, key=lambda one: one.machine)
-    found = [f"{container} on {one.machine}" for one in machines for container in one.names.get(name, ())]
+    machines = sorted(machines, key=lambda listing: listing.machine)
+    found = [f"{container} on {listing.machine}" for listing in machines for container in listing.names.get(name, ())]
     if len(found) > 1:
         return f"several match: {_listed(found)}"
     if found:
         return ""
-    absent = [one.machine for one in machines if not one.error]
-    errors = [f"{one.machine}: {one.error}" for one in machines if one.error]
+    absent = [listing.machine for listing in machines if not listing.error]
+    errors = [f"{listing.machine}: {listing.error}" for listing in machines if listing.error]
     return _listed([f"not running on {_listed(absent)}", *errors] if absent else errors)
 
 
 def why_not_found(name: str, machines: Iterable[MachineContainers]) -> str:
     """Like `why_not_one`, whose text is stored, but it sets apart the machines that could not list their containers."""
     machines = list(machines)
-    failed = [one for one in machines if one.error]
-    if any(name in one.names for one in machines) or len(failed) in {0, len(machines)}:
+    failed = [listing for listing in machines if listing.error]
+    if any(name in listing.names for listing in machines) or len(failed) in {0, len(machines)}:
         return why_not_one(name, machines)
-    return f"{why_not_one(name, (one for one in machines if not one.error))}; cannot check {why_not_one(name, failed)}"
+    return f"{why_not_one(name, (listing for listing in machines if not listing.error))}; cannot check {why_not_one(name, failed)}"
 
 
 def why_waiting(name: str, machines: Iterable[MachineContainers]) -> str:
@@ -113,7 +121,7 @@ def in_other_projects(name: str, machines: Iterable[MachineContainers]) -> dict[
     """
     project, separator, service = name.partition(PROJECT_SEPARATOR)
     machines = list(machines)
-    running = {known: theirs for one in machines for known, theirs in one.names.items()}
+    running = {known: theirs for listing in machines for known, theirs in listing.names.items()}
     if not separator or any(known.startswith(project + separator) for known in running):
         return {}
     others = sorted(known for known in running if known.endswith(separator + service) and is_valid_name(known))
