@@ -25,8 +25,10 @@ def differences(fields: Mapping[str, Sequence[Any]], *, bounded: bool = False) -
     for key, (before, after) in fields.items():
         if isinstance(before, dict | None) and isinstance(after, dict | None) and (before or after):
             old, new = before or {}, after or {}
-            changed = sorted(one for one in old | new if old.get(one) != new.get(one))
-            yield from differences({f"{key}.{one}": (old.get(one), new.get(one)) for one in changed}, bounded=bounded)
+            changed = sorted(subkey for subkey in old | new if old.get(subkey) != new.get(subkey))
+            yield from differences(
+                {f"{key}.{subkey}": (old.get(subkey), new.get(subkey)) for subkey in changed}, bounded=bounded
+            )
         elif isinstance(before, str) and isinstance(after, str) and "\n" in before + after:
             yield Difference(key, before, after, _diff(before.splitlines(), after.splitlines(), bounded=bounded))
         else:
@@ -39,7 +41,7 @@ def _diff(old: list[str], new: list[str], *, bounded: bool) -> list[str]:
     if bounded:
         for _ in ("start", "end"):  # drop the common lines, except one for context
             pairs = enumerate(zip(old, new, strict=False))
-            common = next((at for at, (one, other) in pairs if one != other), min(len(old), len(new)))
+            common = next((at for at, (old_line, new_line) in pairs if old_line != new_line), min(len(old), len(new)))
             old, new = (lines[max(0, common - 1) :][::-1] for lines in (old, new))
         if max(len(old), len(new)) > COMPARED_LINES_MAX:
             return [f"-{line}" for line in old] + [f"+{line}" for line in new]

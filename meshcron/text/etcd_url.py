@@ -40,7 +40,7 @@ class EtcdUrl:
     @property
     def is_local(self) -> bool:
         """Whether every endpoint is on this machine."""
-        return all(values.is_loopback(one.host) or one.host == "localhost" for one in self.endpoints)
+        return all(values.is_loopback(endpoint.host) or endpoint.host == "localhost" for endpoint in self.endpoints)
 
     def __str__(self) -> str:
         return f"{'etcds' if self.tls else 'etcd'}://{','.join(map(str, self.endpoints))}{self.prefix}"
@@ -59,7 +59,7 @@ def ledger(place: str, value: object) -> EtcdUrl | None:
         advice = "write the scheme once" if given.count("://") > 1 else "begin with etcd://"
         hint = f"{advice}, as in {EXAMPLE}, or use etcds:// for TLS"
         raise InvalidRequest(place, f"{given!r} is neither {EMBEDDED} nor an etcd URL", hint)
-    endpoints = (_endpoint(place, one) for one in found["endpoints"].split(","))
+    endpoints = (_endpoint(place, address) for address in found["endpoints"].split(","))
     prefix = _prefix(place, found["prefix"] or "")
     return EtcdUrl(tuple(dict.fromkeys(endpoints)), prefix, tls=found["scheme"].lower() == "etcds")
 

@@ -35,7 +35,11 @@ def read(text: str) -> dict[str, Any]:
         raise ValueError(TOO_DEEP) from None
     level: list[Any] = [table]
     for _ in range(DEPTH_MAX):
-        items = (item for each in level for item in (each.values() if isinstance(each, dict) else each))
+        items = (
+            item
+            for collection in level
+            for item in (collection.values() if isinstance(collection, dict) else collection)
+        )
         level = [item for item in items if isinstance(item, dict | list)]
     if level:
         raise ValueError(TOO_DEEP)

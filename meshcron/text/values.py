@@ -300,7 +300,7 @@ def listed(item: Reader) -> Reader:
     """Return a reader for a list whose elements are parsed by `item`. A single value counts as a list of one."""
 
     def read(place: str, value: object) -> tuple[object, ...]:
-        return tuple(item(place, each) for each in (value if isinstance(value, list | tuple) else [value]))
+        return tuple(item(place, element) for element in (value if isinstance(value, list | tuple) else [value]))
 
     return read
 
@@ -315,10 +315,10 @@ def mapped(item: Reader) -> Reader:
         if isinstance(value, dict):
             return {text(place, name): item(place, content) for name, content in value.items()}
         found = dict[str, object]()
-        for each in listed(text)(place, value):
-            name, equals, content = str(each).rpartition("=")
+        for assignment in listed(text)(place, value):
+            name, equals, content = str(assignment).rpartition("=")
             if not (name.strip() and equals):
-                raise InvalidRequest(place, f"{each!r} is not GROUP=ROLE", "admins=admin")
+                raise InvalidRequest(place, f"{assignment!r} is not GROUP=ROLE", "admins=admin")
             found[name.strip()] = item(place, content.strip())
         return found
 
@@ -344,7 +344,7 @@ def tags(place: str, value: object) -> dict[str, str]:
 def _tag_pairs(place: str, value: object) -> Iterable[tuple[str, str]]:
     if isinstance(value, dict):
         return [(text(place, name), text(place, content)) for name, content in value.items()]
-    pairs = [each.partition("=") for each in listed(text)(place, value)]
+    pairs = [assignment.partition("=") for assignment in listed(text)(place, value)]
     for name, equals, _ in pairs:
         if not equals:
             raise InvalidRequest(place, f"{name!r} is not K=V", f"{name or 'role'}=web")

@@ -24,11 +24,15 @@ def woken_voters(needs: Collection[str], machines: Collection[Machine]) -> dict[
     A job that needs other machines wakes those. A job for all machines singles out none. The last machine that is
     always on is left out, because it must keep its vote.
     """
-    targets = [one.name for one in machines if one.is_target]
+    targets = [machine.name for machine in machines if machine.is_target]
     woken = needs or (targets if len(targets) < len(machines) else ())
-    always_on = [one.name for one in machines if one.can_vote and not one.is_sometimes_offline]
-    voters = (one for one in sorted(machines) if one.name in woken and one.is_voter and [one.name] != always_on)
-    return {one.name: KEEP_ONE_ON if one.is_sometimes_offline else SET_THE_KEY for one in voters}
+    always_on = [machine.name for machine in machines if machine.can_vote and not machine.is_sometimes_offline]
+    voters = (
+        machine
+        for machine in sorted(machines)
+        if machine.name in woken and machine.is_voter and [machine.name] != always_on
+    )
+    return {voter.name: KEEP_ONE_ON if voter.is_sometimes_offline else SET_THE_KEY for voter in voters}
 
 
 def message(job: str, voter: str) -> str:

@@ -154,11 +154,13 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
         remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
         return YamlError(line + 1, f"is not YAML: an unquoted value cannot begin with {rest[:1]!r}", remedy)
     lines = _LINE_BREAK.split(text)
-    for each in filter(None, (mark, error.context_mark)):
-        value = _SYNTAX_AS_VALUE.match("".join(lines[each.line : each.line + 1]))
-        if value and each.column >= value.start(1) and "unknown escape" not in summary:
+    for position in filter(None, (mark, error.context_mark)):
+        value = _SYNTAX_AS_VALUE.match("".join(lines[position.line : position.line + 1]))
+        if value and position.column >= value.start(1) and "unknown escape" not in summary:
             why = f"is not YAML: a value that begins with {value[1]} has a special meaning"
-            return YamlError(each.line + 1, why, "Put the whole value in single quotes, or close its bracket or quote")
+            return YamlError(
+                position.line + 1, why, "Put the whole value in single quotes, or close its bracket or quote"
+            )
     remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, summary)), "Check quotes and indentation")
     return YamlError(line + 1, f"is not YAML: {error.problem or summary}", remedy)
 
@@ -215,8 +217,8 @@ class _Reader:
             key = str(key_node.value)
             where = f"{path}.{key}".lstrip(".")
             if key == "<<" and not key_node.style:
-                for one in value_node.value if isinstance(value_node, yaml.SequenceNode) else [value_node]:
-                    shared = self._shared(one, path, depth) | shared
+                for merged_node in value_node.value if isinstance(value_node, yaml.SequenceNode) else [value_node]:
+                    shared = self._shared(merged_node, path, depth) | shared
                 continue
             if key in found:
                 raise YamlError(line, f"the key {key!r} appears twice", "Name each key once")

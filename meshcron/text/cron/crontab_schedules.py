@@ -80,7 +80,7 @@ def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]
         found = _busybox_fields(words)
     else:
         found = list(map(_cronie_field if dialect == "cronie" else _debian_field, words, FIELDS))
-    minute, hour, day, month, weekday = (each.text for each in found)
+    minute, hour, day, month, weekday = (field.text for field in found)
     if "*" not in minute + hour:  # cron treats this as a fixed time at DST changes; meshcron does so only without steps
         minute, hour = map(_without_steps, found[:2])
     if "*" not in day + weekday and (day or weekday):  # either day field is enough, so ignore an empty one
@@ -89,7 +89,7 @@ def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]
         word = words[texts.index("")]
         why = f"{word} selects no day" if dialect == "busybox" else f"the range {word} runs backward"
         raise IdleLine(f"cron never runs this line: {why}")
-    return " ".join(texts), tuple(dict.fromkeys(remark for each in found for remark in each.remarks))
+    return " ".join(texts), tuple(dict.fromkeys(remark for field in found for remark in field.remarks))
 
 
 def _without_steps(field: CrontabField) -> str:
@@ -157,7 +157,9 @@ def _busybox_fields(words: list[str]) -> list[CrontabField]:
     elif every_weekday:
         weekday = weekday if day.text and "*" in day.text + weekday.text else weekday._replace(text="*")
     else:
-        day, weekday = (one._replace(text=_written(one.values)) if "*" in one.text else one for one in (day, weekday))
+        day, weekday = (
+            field._replace(text=_written(field.values)) if "*" in field.text else field for field in (day, weekday)
+        )
     return [minute, hour, day, month, weekday]
 
 
@@ -238,11 +240,11 @@ def clock_change_differs(schedule: str, zone: str, year: int, dialect: Dialect =
         return ""
     picked = re.sub(r"H(?:\((\d+)-\d+\))?", lambda random: random[1] or "0", schedule)
     minute, hour = map(_debian_field, picked.split()[:2], FIELDS)
-    due = {60 * each + other for each in hour.values for other in minute.values}
+    due = {60 * due_hour + due_minute for due_hour in hour.values for due_minute in minute.values}
     starred = "*" in minute.text + hour.text
     follows_clock = re.search(r"\*(?!/60)", minute.text) or re.search(r"\*(?!/24)", hour.text)  # in meshcron
     if not starred and dialect != "busybox":
-        if len(due & (skipped | {(each + 1) % DAY_MINUTES for each in skipped})) > 1:
+        if len(due & (skipped | {(skipped_minute + 1) % DAY_MINUTES for skipped_minute in skipped})) > 1:
             return "when the clocks go forward, cron catches up on each skipped time; meshcron runs the job once"
     elif not follows_clock and (starred or due & (skipped | repeated)):
         return "cron may skip or repeat this time when the clocks change; meshcron runs the job once"
