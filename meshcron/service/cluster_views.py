@@ -79,18 +79,18 @@ class MemberView(Struct, frozen=True, kw_only=True):
 def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> list[MemberView]:
     """The online members that have the tags of a job."""
     wanted = without_counts(tags)
-    return [one for one in members if one.status == ALIVE and has_tags(wanted, one.tags, one.facts)]
+    return [member for member in members if member.status == ALIVE and has_tags(wanted, member.tags, member.facts)]
 
 
 def vote_candidates(members: Iterable[MemberView]) -> list[Candidate]:
     """The members that vote, or that could with open ports."""
-    able = (one for one in members if one.voter or (one.can_vote and one.status == ALIVE))
-    return [Candidate(one.name, one.voter, one.facts, one.closed_ports) for one in able]
+    able = (member for member in members if member.voter or (member.can_vote and member.status == ALIVE))
+    return [Candidate(member.name, member.voter, member.facts, member.closed_ports) for member in able]
 
 
 def available_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:
     """The highest protocol that a request can use. Such a request may end the time for going back after an upgrade."""
-    return usable_protocol(agent.protocol, (one.protocol for one in members))
+    return usable_protocol(agent.protocol, (member.protocol for member in members))
 
 
 def job_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:

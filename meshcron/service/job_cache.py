@@ -123,11 +123,11 @@ class JobCache:
 
     def failing(self) -> Sequence[JobAttributes]:
         """The jobs that need attention because of a failure, the latest failure first."""
-        return [attrs for attrs, one in self.needing_attention() if one.status == "failed"]
+        return [attrs for attrs, job_status in self.needing_attention() if job_status.status == "failed"]
 
     def missing(self) -> Sequence[JobAttributes]:
         """The jobs that need attention because they have missed a run, the latest missed run first."""
-        return [attrs for attrs, one in self.needing_attention() if one.status == "missed"]
+        return [attrs for attrs, job_status in self.needing_attention() if job_status.status == "missed"]
 
     def _scan(self) -> _Scan:
         """Scans the jobs again only when the log index has changed, or after an error, which may end at any time."""
@@ -154,14 +154,16 @@ class JobCache:
             return False
         if not health.is_derived:
             return bool(attrs.error_count or attrs.last_status in FAILURES or self.missed_runs.of(attrs))
-        return any(one.problems or one.overdue for one in health.by_job.get(attrs.uid, {}).values())
+        return any(record.problems or record.overdue for record in health.by_job.get(attrs.uid, {}).values())
 
     async def load_results(self) -> None:
         """Loads what the statuses need from the history before protocol 6, without blocking the event loop."""
         jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
         if self.service.catalog.health.is_derived:
             jobs = []
-        async for attrs in paced([one for one in jobs if not (last_runs.is_known(one) and missed_runs.is_known(one))]):
+        async for attrs in paced(
+            [attrs for attrs in jobs if not (last_runs.is_known(attrs) and missed_runs.is_known(attrs))]
+        ):
             if self.service.catalog.named(attrs.job.name) is not None:
                 with Contained(attrs.job.name):
                     last_runs.of(attrs)
@@ -205,7 +207,9 @@ class JobCache:
         The result of a run must not be computed from a part of it.
         """
         try:
-            return [one for one in self.service.run(some[0].run_id) if agent in {"", one.agent}] or some
+            return [
+                execution for execution in self.service.run(some[0].run_id) if agent in {"", execution.agent}
+            ] or some
         except UnknownExecution:  # it was just pruned
             return some
 
@@ -298,7 +302,7 @@ class JobCache:
 
 def _urgency(pair: tuple[JobAttributes, JobStatus]) -> tuple[int, int]:
     _, status = pair
-    times = (one.ended_wall_us if one.kind == "failure" else one.due_wall_us for one in status.problems)
+    times = (problem.ended_wall_us if problem.kind == "failure" else problem.due_wall_us for problem in status.problems)
     return WORDS.index(status.status), -max(times, default=status.overdue_wall_us)
 
 

@@ -59,7 +59,7 @@ class Keyring:
 
     def data_keys(self) -> list[Resource]:
         """All data keys, including those of other cluster keys."""
-        return [one for one in self._service.resources("secret") if one.name.startswith(DATA_KEY)]
+        return [resource for resource in self._service.resources("secret") if resource.name.startswith(DATA_KEY)]
 
     async def data_key(self, actor: str = "") -> Resource:
         """The data key for new values. Creates a key if there is none: for the first value, after a rotation, or if
@@ -96,7 +96,7 @@ class Keyring:
         """A stored receiver with its credentials. Raises LockedReceiver."""
         if not stored.sealed:
             return stored
-        key = next((one for one in self.data_keys() if one.name == stored.data_key), None)
+        key = next((data_key for data_key in self.data_keys() if data_key.name == stored.data_key), None)
         if key is None:
             raise LockedReceiver(name, "its data key is missing")
         try:
@@ -108,7 +108,10 @@ class Keyring:
 
     def plain_receivers(self) -> list[tuple[Resource, Receiver]]:
         """The receivers whose credentials are stored unencrypted."""
-        found = [(one, msgspec.json.decode(one.body, type=Receiver)) for one in self._service.resources("receiver")]
+        found = [
+            (resource, msgspec.json.decode(resource.body, type=Receiver))
+            for resource in self._service.resources("receiver")
+        ]
         return [(resource, receiver) for resource, receiver in found if receiver.is_plain]
 
     async def encrypt_stored(self) -> list[str]:

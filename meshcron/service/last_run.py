@@ -60,13 +60,15 @@ class LastRuns:
         """The status of each machine whose last run of a standalone job has failed, even if it is silent since."""
         holders = self._service.catalog.holders.by_job.get(attrs.uid)
         return (
-            {one.name: one.failure for one in holders.values() if one.failure} if holders and attrs.error_count else {}
+            {holder.name: holder.failure for holder in holders.values() if holder.failure}
+            if holders and attrs.error_count
+            else {}
         )
 
     def failures(self, attrs: JobAttributes) -> list[tuple[Health, Problem]]:
         """The failures in a job's health records, each with its record."""
         records = self._service.catalog.health.by_job.get(attrs.uid, {}).values() if attrs.error_count else ()
-        return [(health, one) for health in records for one in health.problems if one.status in FAILURES]
+        return [(health, problem) for health in records for problem in health.problems if problem.status in FAILURES]
 
     def resolved_us(self, attrs: JobAttributes, machines: Collection[str] = ()) -> int:
         """The time before which a job's failures are resolved, on these machines or on any; 0 = none is.
@@ -76,9 +78,10 @@ class LastRuns:
         """
         succeeded_us = self._read(attrs)[1]
         limits_us = (
-            min(one.due_wall_us, health.success_wall_us) if health.node_id else one.due_wall_us
-            for health, one in self.failures(attrs)
-            if one.due_wall_us < succeeded_us and (not machines or not health.node_id or one.machine in machines)
+            min(problem.due_wall_us, health.success_wall_us) if health.node_id else problem.due_wall_us
+            for health, problem in self.failures(attrs)
+            if problem.due_wall_us < succeeded_us
+            and (not machines or not health.node_id or problem.machine in machines)
         )
         return min(limits_us, default=succeeded_us)
 
@@ -98,21 +101,26 @@ class LastRuns:
             successes = (run for run in runs if summary(run).status == Status.SUCCESS)
             succeeded_us = max(map(_ended_us, next(successes, ())), default=0)
         ended_us = max(attrs.last_success_wall_us, attrs.last_error_wall_us)
-        if any(_ended_us(each) == ended_us for each in executions):  # else the disk is a write behind the counters
+        if any(
+            _ended_us(execution) == ended_us for execution in executions
+        ):  # else the disk is a write behind the counters
             self._known.put(attrs.uid, _counters(attrs), (found, succeeded_us))
         return found, succeeded_us
 
     def _without_history(self, attrs: JobAttributes) -> LastRun:
         """The last run of a job that has never failed, or whose runs were pruned."""
-        failures = [one for _, one in self.failures(attrs)]
+        failures = [problem for _, problem in self.failures(attrs)]
         if not failures:
             return LastRun(attrs.last_status)
-        status = worst(one.status for one in failures)
-        return LastRun(status, tuple(sorted({one.machine for one in failures if one.machine and one.status == status})))
+        status = worst(failure.status for failure in failures)
+        return LastRun(
+            status,
+            tuple(sorted({failure.machine for failure in failures if failure.machine and failure.status == status})),
+        )
 
     def _last_success_is_partial(self, last: list[Execution]) -> bool:
         """Whether the job's newest success is part of a run that did not succeed, such as the run `last`."""
-        if any(each.status is Status.SUCCESS for each in last):
+        if any(execution.status is Status.SUCCESS for execution in last):
             return True
         for newest in self._service.history(
             filters={"uid": last[0].uid, "status": Status.SUCCESS, "live": True}, limit=1
@@ -127,7 +135,9 @@ class LastRuns:
         seen = set[str]()
         for page in range(PAGES_MAX):
             some = self._service.history(filters={"uid": uid, "live": True}, offset=page * PAGE_ROWS, limit=PAGE_ROWS)
-            for run_id in dict.fromkeys(each.run_id for each in some if _ran(each) and each.run_id not in seen):
+            for run_id in dict.fromkeys(
+                execution.run_id for execution in some if _ran(execution) and execution.run_id not in seen
+            ):
                 seen.add(run_id)
                 if not self._service.run_goes_on(run_id):
                     try:
@@ -140,13 +150,15 @@ class LastRuns:
 
 def summary(executions: Sequence[Execution]) -> LastRun:
     """The worst outcome of a run. A failure that another attempt followed does not count."""
-    counted = (each for each in executions if each.status.final)
-    left = decisive(counted, lambda each: Attempt(each.attempt, each.node_id, each.status, each.is_gap))
+    counted = (execution for execution in executions if execution.status.final)
+    left = decisive(
+        counted, lambda execution: Attempt(execution.attempt, execution.node_id, execution.status, execution.is_gap)
+    )
     if not any(map(_ran, executions)):
         return LastRun()
-    result = worst(each.status for each in left)
-    agents = sorted({each.agent for each in left if each.status == result})
-    return LastRun(str(result), tuple(agents), len({each.agent for each in left} - set(agents)))
+    result = worst(execution.status for execution in left)
+    agents = sorted({execution.agent for execution in left if execution.status == result})
+    return LastRun(str(result), tuple(agents), len({execution.agent for execution in left} - set(agents)))
 
 
 def _ran(execution: Execution) -> bool:

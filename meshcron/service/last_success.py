@@ -41,9 +41,9 @@ def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str
     successes: dict[str, object] = {"uid": attrs.uid, "status": Status.SUCCESS, "live": True}
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
     complete_from = service.tables.complete_from(attrs.uid)
-    for one in service.history(filters=earlier, limit=PAGE_ROWS):
-        if one.run_id != run_id and one.index >= complete_from:  # else later successes may have been pruned
-            return LastSuccess(agent, one.finished_wall_us or one.until_wall_us, one.run_id)
+    for execution in service.history(filters=earlier, limit=PAGE_ROWS):
+        if execution.run_id != run_id and execution.index >= complete_from:  # else later successes may have been pruned
+            return LastSuccess(agent, execution.finished_wall_us or execution.until_wall_us, execution.run_id)
     if not service.tables.has_pruned_successes(attrs.uid):
         return LastSuccess(agent, is_never=True)
     if attrs.last_success_wall_us < due_us and not service.history(filters=successes, limit=1):
@@ -53,7 +53,7 @@ def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str
 
 def with_last_successes(service: Service, message: Message) -> Message:
     """A message whose notices name the last success on their machine. The catalog only knows that of the whole job."""
-    return replace(message, notices=tuple(_completed(service, one) for one in message.notices))
+    return replace(message, notices=tuple(_completed(service, notice) for notice in message.notices))
 
 
 def _completed(service: Service, notice: Notice) -> Notice:

@@ -30,10 +30,10 @@ class MissedRun(Struct, frozen=True):
 
 def missed_run(problems: Iterable[Problem]) -> MissedRun | None:
     """The newest missed run among the problems of a job. A lost one counts as a failure."""
-    missed = [one for one in problems if one.status == Status.SKIPPED]
-    if (newest := max(missed, key=lambda one: one.due_wall_us, default=None)) is None:
+    missed = [problem for problem in problems if problem.status == Status.SKIPPED]
+    if (newest := max(missed, key=lambda problem: problem.due_wall_us, default=None)) is None:
         return None
-    agents = sorted({one.machine for one in missed if one.machine and one.run_id == newest.run_id})
+    agents = sorted({problem.machine for problem in missed if problem.machine and problem.run_id == newest.run_id})
     return MissedRun(newest.run_id, newest.due_wall_us, tuple(agents), newest.reason)
 
 
@@ -103,28 +103,34 @@ def newest_missed(executions: Iterable[Execution]) -> MissedRun | None:
     A later run takes the place of a missed run, whatever its result, except on the machines where it did not run.
     """
     runs: dict[str, list[Execution]] = {}
-    for one in executions:
-        runs.setdefault(one.run_id, []).append(one)
+    for execution in executions:
+        runs.setdefault(execution.run_id, []).append(execution)
     absent: set[str] | None = None  # the machines that took part in none of the later runs; None = no later run
     for run in sorted(runs.values(), key=lambda run: -run[-1].index):
-        missed = [one for one in run if _is_missed(one) and (absent is None or one.node_id in absent)]
-        if missed := [one for one in missed if not _is_caught_up(one, run)]:
-            first, agents = missed[0], sorted({one.agent for one in missed if one.agent})
+        missed = [
+            execution for execution in run if _is_missed(execution) and (absent is None or execution.node_id in absent)
+        ]
+        if missed := [execution for execution in missed if not _is_caught_up(execution, run)]:
+            first, agents = missed[0], sorted({execution.agent for execution in missed if execution.agent})
             due_us = max(first.scheduled_wall_us, first.until_wall_us)
             return MissedRun(first.run_id, due_us, tuple(agents), first.reason)
-        if ran := {one.node_id for one in run if one.status.final and one.status is not Status.SKIPPED}:
-            others = {one.node_id for one in run} - ran
+        if ran := {
+            execution.node_id for execution in run if execution.status.final and execution.status is not Status.SKIPPED
+        }:
+            others = {execution.node_id for execution in run} - ran
             absent = others if absent is None else absent & others
     return None
 
 
 def _is_caught_up(skipped: Execution, run: Sequence[Execution]) -> bool:
     """Whether an execution that never started got another attempt. That may move if the run has only one machine."""
-    is_alone = all(one.node_id == skipped.node_id for one in run if one.attempt == skipped.attempt)
-    following = (one for one in run if one.attempt == skipped.attempt + 1 and one.trigger != "retry")
-    return any(is_alone or one.node_id == skipped.node_id for one in following)
+    is_alone = all(execution.node_id == skipped.node_id for execution in run if execution.attempt == skipped.attempt)
+    following = (
+        execution for execution in run if execution.attempt == skipped.attempt + 1 and execution.trigger != "retry"
+    )
+    return any(is_alone or execution.node_id == skipped.node_id for execution in following)
 
 
-def _is_missed(one: Execution) -> bool:
+def _is_missed(execution: Execution) -> bool:
     """A lost execution may also cause a `missed` notification, but it already counts as a failure."""
-    return one.status is Status.SKIPPED and problem_of(one) == "missed"
+    return execution.status is Status.SKIPPED and problem_of(execution) == "missed"

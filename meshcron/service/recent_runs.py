@@ -50,10 +50,10 @@ async def _read(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us
     rest: list[Execution] = []
     complete_from = job_cache.service.tables.complete_from(attrs.uid)
     async for offset in paced(range(0, READ_MAX, RUNS_MAX)):
-        known = {one.id for one in page}  # new executions shift the offsets, so some are read twice
+        known = {execution.id for execution in page}  # new executions shift the offsets, so some are read twice
         page = job_cache.executions(attrs, offset)
         is_last = len(page) < RUNS_MAX or page[-1].scheduled_wall_us < since_us
-        whole, rest = _whole([*rest, *(one for one in page if one.id not in known)], is_last=is_last)
+        whole, rest = _whole([*rest, *(execution for execution in page if execution.id not in known)], is_last=is_last)
         found += (run if run.until_us else replace(run, parts=()) for run in runs_of(whole, now_us, complete_from))
         if is_last:
             break
@@ -64,8 +64,10 @@ def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Executio
     """Splits executions into those of completely read runs and the rest. The first attempt of a run is read last."""
     if is_last or not executions:
         return executions, []
-    whole = {one.run_id for one in executions if one.attempt == 1} - {executions[-1].run_id}
-    return [one for one in executions if one.run_id in whole], [one for one in executions if one.run_id not in whole]
+    whole = {execution.run_id for execution in executions if execution.attempt == 1} - {executions[-1].run_id}
+    return [execution for execution in executions if execution.run_id in whole], [
+        execution for execution in executions if execution.run_id not in whole
+    ]
 
 
 def _with_resolved(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:

@@ -146,7 +146,7 @@ class Service:
 
     def resources(self, kind: ResourceKind) -> list[Resource]:
         """The resources of a kind, by name."""
-        return [one for (of_kind, _), one in sorted(self.catalog.resources.items()) if of_kind == kind]
+        return [resource for (of_kind, _), resource in sorted(self.catalog.resources.items()) if of_kind == kind]
 
     def rotation(self) -> Rotation:
         """The last rotation of the cluster key."""
@@ -154,7 +154,9 @@ class Service:
 
     def receivers(self) -> dict[str, Receiver]:
         """All receivers by name, as they are stored."""
-        return {one.name: msgspec.json.decode(one.body, type=Receiver) for one in self.resources("receiver")}
+        return {
+            resource.name: msgspec.json.decode(resource.body, type=Receiver) for resource in self.resources("receiver")
+        }
 
     def coming(self, job: Job, count: int) -> tuple[int, ...] | None:
         """A job's next ticks after pauses, blackouts, calendars and jitter. None if none of these applies."""
@@ -175,14 +177,16 @@ class Service:
         """Wait briefly for reports on the armed executions. The result lists only those still open."""
         named, waited = set(response.open_executions), 0.0
         while named:
-            found = [each for each in self.catalog.open.values() if each.uid == response.view.uid]
-            named &= {each.public_id for each in found}
-            armed = any(each.status is Status.ARMED and each.public_id in named for each in found)
+            found = [execution for execution in self.catalog.open.values() if execution.uid == response.view.uid]
+            named &= {execution.public_id for execution in found}
+            armed = any(execution.status is Status.ARMED and execution.public_id in named for execution in found)
             if not armed or waited >= STOP_WAIT_SECONDS:
                 break
             await asyncio.sleep(STOP_POLL_SECONDS)
             waited += STOP_POLL_SECONDS
-        return replace(response, open_executions=tuple(one for one in response.open_executions if one in named))
+        return replace(
+            response, open_executions=tuple(public_id for public_id in response.open_executions if public_id in named)
+        )
 
     # reads
 
@@ -259,7 +263,7 @@ class Service:
 
         def can_run(job: Job) -> bool:
             holders = self.catalog.holders.of(self.job_uid(job.name)) if job.standalone else ()
-            if any(one.stage != "leaving" for one in holders):
+            if any(holder.stage != "leaving" for holder in holders):
                 return True
             wanted = without_counts(job.tags)
             tags = frozenset(wanted.items())
@@ -315,7 +319,7 @@ class Service:
         The oldest run comes first. Runs that only wait come last. Raises UnknownJob.
         """
         uid, found = self.job(name).uid, dict[str, list[str]]()
-        for execution in sorted(self.catalog.open.values(), key=lambda each: each.index):
+        for execution in sorted(self.catalog.open.values(), key=lambda execution: execution.index):
             if execution.uid == uid:
                 found.setdefault(execution.run_id, []).append(execution.public_id)
         for run_id in sorted({run.run_id for run in self.catalog.waiting.values() if run.uid == uid}):
@@ -337,15 +341,16 @@ class Service:
     def open_ticks(self) -> list[int]:
         """The due times of the executions that run, are armed, or wait for their machine."""
         waiting = [run.scheduled_wall_us for run in self.catalog.waiting.values() if run.reason and not run.is_checking]
-        return [one.scheduled_wall_us for one in self.catalog.open.values()] + waiting
+        return [execution.scheduled_wall_us for execution in self.catalog.open.values()] + waiting
 
     def _with_reasons(self, executions: list[Execution]) -> list[Execution]:
         """Add the reason to each unfinished execution that waits for a slot or a sleeping machine."""
         return [
-            replace(each, reason=why)
-            if not each.status.final and (why := self.catalog.sleep_reason(each) or self.cluster.why_waiting(each))
-            else each
-            for each in executions
+            replace(execution, reason=why)
+            if not execution.status.final
+            and (why := self.catalog.sleep_reason(execution) or self.cluster.why_waiting(execution))
+            else execution
+            for execution in executions
         ]
 
     def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:

@@ -50,8 +50,8 @@ class MachineNotes:
     def of(self, uid: int) -> list[Note]:
         """The notes of one job, the most important first. A job that no machine starts by itself has none."""
         holders = self._service.catalog.holders.of(uid)
-        leaving = ", ".join(one.name for one in holders if one.stage == "leaving")
-        found = (note for one in holders for note in self._notes(one, leaving))
+        leaving = ", ".join(holder.name for holder in holders if holder.stage == "leaving")
+        found = (note for holder in holders for note in self._notes(holder, leaving))
         return sorted(found, key=lambda note: (KINDS.index(note.kind), note.machine))
 
     def all(self) -> dict[int, list[Note]]:
@@ -95,7 +95,7 @@ class MachineNotes:
 
     @cached_property
     def _has_leader(self) -> bool:
-        return any(one.leader for one in self._service.cluster.member_views())
+        return any(member.leader for member in self._service.cluster.member_views())
 
     @cached_property
     def _offline(self) -> dict[str, MemberView]:

@@ -136,7 +136,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         known = [part.usage for part in self.parts if part.usage]
         if not (known and self.finished_us) or any(part.started_us and not part.usage for part in self.parts):
             return None
-        return Usage(sum(one.cpu_us for one in known), max(one.peak_memory_bytes for one in known))
+        return Usage(sum(usage.cpu_us for usage in known), max(usage.peak_memory_bytes for usage in known))
 
     @property
     def decisive_part(self) -> Part:
@@ -189,10 +189,10 @@ def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0
     `complete_from`: the log index from which the history has no gap.
     """
     runs, succeeded_since = [], False
-    for _, group in groupby(_together(executions), key=lambda one: one.run_id):
+    for _, group in groupby(_together(executions), key=lambda execution: execution.run_id):
         own = list(group)
         run = run_of(own, now_us)
-        if all(one.index < complete_from and one.status.final for one in own):
+        if all(execution.index < complete_from and execution.status.final for execution in own):
             run = replace(run, is_isolated=True)
         runs.append(replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run)
         succeeded_since = succeeded_since or (run.status == "success" and not run.is_backfill)
@@ -201,8 +201,8 @@ def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0
 
 def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
     """The run of these executions."""
-    found = sorted(executions, key=lambda one: (one.attempt, one.agent))
-    parts, first = tuple(_part(one, now_us) for one in found), found[0]
+    found = sorted(executions, key=lambda execution: (execution.attempt, execution.agent))
+    parts, first = tuple(_part(execution, now_us) for execution in found), found[0]
     status = run_status(parts)
     codes = [part.warning_code for part in parts if part.warning_code is not None]
     return RunSummary(
@@ -316,39 +316,48 @@ def _together(executions: Iterable[Execution]) -> list[Execution]:
     """Sorts executions so that those of one run are adjacent, newest run first. This is needed because a retry may come
     after the next run."""
     by_run: dict[str, list[Execution]] = {}
-    for one in executions:
-        by_run.setdefault(one.run_id, []).append(one)
-    runs = sorted(by_run.values(), key=lambda run: min(one.index for one in run), reverse=True)
-    return [one for run in runs for one in run]
+    for execution in executions:
+        by_run.setdefault(execution.run_id, []).append(execution)
+    runs = sorted(by_run.values(), key=lambda run: min(execution.index for execution in run), reverse=True)
+    return [execution for run in runs for execution in run]
 
 
-def _part(one: Execution, now_us: int) -> Part:
-    why = reworded(one.reason) if one.reason else ""
-    if why == f"exit code {one.exit_code}":
+def _part(execution: Execution, now_us: int) -> Part:
+    why = reworded(execution.reason) if execution.reason else ""
+    if why == f"exit code {execution.exit_code}":
         why = ""
-    has_failed = one.status in FAILURES
-    excerpt = excerpt_of(one.output_tail) if has_failed else Excerpt()
+    has_failed = execution.status in FAILURES
+    excerpt = excerpt_of(execution.output_tail) if has_failed else Excerpt()
     return Part(
-        id=one.public_id,
-        agent=one.agent,
-        node_id=one.node_id,
-        attempt=one.attempt,
-        status="waiting" if one.awaits_agent or one.awaits_condition or is_late(one, now_us) else str(one.status),
-        started_us=one.started_wall_us,
-        finished_us=one.finished_wall_us,
-        exit_code=one.exit_code,
-        signal=one.signal,
-        last_line=(why if has_failed else "") or excerpt.error or last_line(one.output_tail) or reworded(one.reason),
+        id=execution.public_id,
+        agent=execution.agent,
+        node_id=execution.node_id,
+        attempt=execution.attempt,
+        status="waiting"
+        if execution.awaits_agent or execution.awaits_condition or is_late(execution, now_us)
+        else str(execution.status),
+        started_us=execution.started_wall_us,
+        finished_us=execution.finished_wall_us,
+        exit_code=execution.exit_code,
+        signal=execution.signal,
+        last_line=(why if has_failed else "")
+        or excerpt.error
+        or last_line(execution.output_tail)
+        or reworded(execution.reason),
         why=why,
         excerpt=excerpt,
-        awaits_agent=one.awaits_agent,
-        is_gap=one.is_gap,
-        warning_code=one.warning_code,
-        usage=one.usage or None,
+        awaits_agent=execution.awaits_agent,
+        is_gap=execution.is_gap,
+        warning_code=execution.warning_code,
+        usage=execution.usage or None,
     )
 
 
-def is_late(one: Execution, now_us: int) -> bool:
+def is_late(execution: Execution, now_us: int) -> bool:
     """Whether an execution is overdue on a machine that is up. Cluster time is within milliseconds of wall time."""
-    late_us = now_us - (one.due_cluster_us or one.scheduled_wall_us)
-    return one.status is Status.ARMED and not (one.awaits_agent or one.awaits_condition) and late_us > LATE_US
+    late_us = now_us - (execution.due_cluster_us or execution.scheduled_wall_us)
+    return (
+        execution.status is Status.ARMED
+        and not (execution.awaits_agent or execution.awaits_condition)
+        and late_us > LATE_US
+    )

@@ -68,7 +68,9 @@ class CronEnvironment:
             return
         wanted = _recipients(line) if mailto else job.owner_email or f"{user}@localhost"
         event: EventType = "failure" if line.mail_only_failures else "output"
-        mailing = {name: one.to for name, one in self._receivers.items() if _mails(name, one, job, event)}
+        mailing = {
+            name: receiver.to for name, receiver in self._receivers.items() if _mails(name, receiver, job, event)
+        }
         if not wanted or wanted not in {to or job.owner_email for to in mailing.values()}:
             commands = []
             if not wanted or job.owner_email != wanted:

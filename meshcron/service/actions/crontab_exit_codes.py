@@ -43,11 +43,11 @@ class ExitCodes:
 
     def remarks(self, line: Line, job: Job, *, is_corrected: bool) -> Iterator[str]:
         """`job`: the new or the stored job. `is_corrected`: it has one of the `corrections` of its line."""
-        yield from (one.message(job.name, "command") for one in crontab.keep_alive(job))
+        yield from (advice.message(job.name, "command") for advice in crontab.keep_alive(job))
         if not POSIX_SHELL.fullmatch(_shell(line)) or 1 in job.success_exit_codes + job.warning_exit_codes:
             return
         found: Iterable[Advice] = (*(() if is_corrected else self._false_condition(line)), *self._busy_lock(line, job))
-        yield from (COUNTS + one.message(job.name, "command") for one in found)
+        yield from (COUNTS + advice.message(job.name, "command") for advice in found)
         if exit_codes.ends_with_filter(line.command):
             yield COUNTS + FILTERED
 

@@ -165,18 +165,18 @@ class ImportPlan:
         """Whether new jobs of the plan would depend on other machines, although they could be standalone."""
         cluster = self._service.cluster
         members = cluster.member_views()
-        voters = [one.name for one in members if one.voter]
+        voters = [member.name for member in members if member.voter]
         return (
             not self._standalone
             and bool(self._origin.own_user)
             and (voters != [self._origin.agent] or cluster.agent_view().ledger == "etcd")
-            and all(one.protocol >= Change.STANDALONE for one in members)
-            and any(each.job and not _why_not_standalone(each.job) for each in lines)
+            and all(member.protocol >= Change.STANDALONE for member in members)
+            and any(planned.job and not _why_not_standalone(planned.job) for planned in lines)
         )
 
     async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
         """Store the new jobs, disabled. Returns the plan as it was carried out."""
-        return [await self._store(each, each.job, caller) if each.job else each for each in lines]
+        return [await self._store(planned, planned.job, caller) if planned.job else planned for planned in lines]
 
     async def _store(self, planned: Planned, job: Job, caller: Caller) -> Planned:
         try:
@@ -357,7 +357,7 @@ def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin
     agent = fields.line()(body.get("agent") or own_agent, "agent")
     zone = fields.timezone(body.get("timezone") or "", "timezone")
     service.schedules.explain("@daily", zone, "", 0)  # rejects an unknown zone once, and not for each line
-    facts = next((one.facts for one in service.cluster.member_views() if one.name == agent), None)
+    facts = next((member.facts for member in service.cluster.member_views() if member.name == agent), None)
     return CrontabOrigin(
         agent=agent,
         user=fields.account(body.get("user") or "", "user"),

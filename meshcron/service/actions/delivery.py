@@ -41,7 +41,7 @@ async def undelivered(service: Service, uids: Collection[int], *, stops: bool = 
     return [_warning(member, holders, stops=stops) for member, holders in behind] + [
         _warning(member, holders, stops=True, prefix="the deleted job ")
         for member, holders in deleted
-        if any(one.number for one in holders)
+        if any(holder.number for holder in holders)
     ]
 
 
@@ -55,11 +55,15 @@ def _deleted_namesakes(service: Service, uids: Collection[int]) -> list[int]:
 def _behind(service: Service, uids: Collection[int], tag: str) -> list[tuple[MemberView, list[Holder]]]:
     """The machines that have not confirmed their current jobs, each with its part in the given ones."""
     held: dict[str, list[Holder]] = {}
-    for holder in (one for uid in uids for one in service.catalog.holders.of(uid) if one.stage != "waiting"):
+    for holder in (holder for uid in uids for holder in service.catalog.holders.of(uid) if holder.stage != "waiting"):
         held.setdefault(holder.node_id, []).append(holder)
     behind = {node_id for node_id in held if not service.cluster.has_definitions(node_id)}
-    members = (one for one in (service.cluster.member_views() if behind else ()) if one.node_id in behind)
-    return [(one, held[one.node_id]) for one in members if not tag or Paused(tag).selects(one.tags, one.facts)]
+    members = (member for member in (service.cluster.member_views() if behind else ()) if member.node_id in behind)
+    return [
+        (member, held[member.node_id])
+        for member in members
+        if not tag or Paused(tag).selects(member.tags, member.facts)
+    ]
 
 
 def _may_confirm(member: MemberView) -> bool:
@@ -70,11 +74,11 @@ def _warning(member: MemberView, holders: list[Holder], *, stops: bool, prefix: 
     is_offline = member.status == FAILED
     state = f"{member.name} {'is offline' if is_offline else 'has not confirmed the change'}"
     until = "it is back" if is_offline else "it has received it"
-    stored = [one for one in holders if one.number]
-    names = sorted(prefix + one.job_name for one in stored or holders)
+    stored = [holder for holder in holders if holder.number]
+    names = sorted(prefix + holder.job_name for holder in stored or holders)
     jobs = shortlist(names, NAMED_MAX)
     if not stored:
         return f"{state}, and has not received {jobs} yet"
-    if stops or all(one.stage == "leaving" for one in stored):
+    if stops or all(holder.stage == "leaving" for holder in stored):
         return f"{state}, and keeps running {jobs} until {until}"
     return f"{state}, and keeps the previous settings of {jobs} until {until}"

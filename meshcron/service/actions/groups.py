@@ -34,7 +34,9 @@ class Failures:
     def __init__(self, job_cache: JobCache, caller: Caller, run_ids: Iterable[str], now_us: int) -> None:
         self._job_cache, self._service, self._caller = job_cache, job_cache.service, caller
         self._statuses = job_cache.statuses(now_us)
-        self.shown = dict(sorted((self._service.job_name(uid_of_run(one)) or f"run {one}", one) for one in run_ids))
+        self.shown = dict(
+            sorted((self._service.job_name(uid_of_run(run_id)) or f"run {run_id}", run_id) for run_id in run_ids)
+        )
         """Job name -> run id."""
         self.done: list[str] = []
         self.left_out: dict[str, str] = {}
@@ -43,12 +45,12 @@ class Failures:
     async def plan(self) -> dict[str, Rerun]:
         """The repeats by run id. A job that the success of another will start is left out, or it would run twice."""
         found = {name: self._plan(name) async for name in paced(self.shown)}
-        parents = [name for name, one in found.items() if one == RUNNING or not isinstance(one, str)]
+        parents = [name for name, outcome in found.items() if outcome == RUNNING or not isinstance(outcome, str)]
         for name in await started_by(self._service, parents) & found.keys():
             if found[name] != PAUSED:  # a paused child waits until it is resumed
                 found[name] = TRIGGERED
-        self.left_out = {name: one for name, one in found.items() if isinstance(one, str)}
-        plans = dict(one for one in found.values() if not isinstance(one, str))
+        self.left_out = {name: outcome for name, outcome in found.items() if isinstance(outcome, str)}
+        plans = dict(outcome for outcome in found.values() if not isinstance(outcome, str))
         async for run_id, plan in paced(list(plans.items())):
             if machines := await repeated_successes(self._service, plan):
                 warning = f"it also runs again where it has succeeded: {listed(machines)}"
@@ -91,12 +93,12 @@ def _plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, n
     attrs = service.catalog.named(name)
     if attrs is None or attrs.job.disabled:
         return "disabled or deleted"
-    run_id = next((one.run_id for one in statuses.compute(attrs).problems if one.status in FAILURES), None)
+    run_id = next((problem.run_id for problem in statuses.compute(attrs).problems if problem.status in FAILURES), None)
     if run_id is None:
         return "no longer failing"
     if attrs.job.paused_until > service.cluster.cluster_wall_us() and not pausing_failures(attrs.job):
         return PAUSED
-    if attrs.open_ids or any(not one.awaits_agent for one in service.catalog.waiting_for(attrs.uid)):
+    if attrs.open_ids or any(not waiting_run.awaits_agent for waiting_run in service.catalog.waiting_for(attrs.uid)):
         return RUNNING
     try:
         plan = plan_rerun(service, caller, run_id, asks=True)
@@ -114,13 +116,13 @@ def _plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, n
 def _paused_places(service: Service, job: Job, plan: Rerun) -> list[str]:
     """The paused tags and machines that a repeat may use. No pause stops a manual run."""
     _, pauses = service.pauses()
-    active = [one for one in pauses if one.covers(service.cluster.cluster_wall_us())]
+    active = [pause for pause in pauses if pause.covers(service.cluster.cluster_wall_us())]
     if not active:
         return []
     members = service.cluster.member_views()
     if plan.on:
-        used = [one for one in members if one.name in plan.on]
+        used = [member for member in members if member.name in plan.on]
     else:
-        used = [one for one in members if has_tags(without_counts(job.tags), one.tags, one.facts)]
-    tags = [pause.tag for pause in active if any(pause.selects(one.tags, one.facts) for one in used)]
+        used = [member for member in members if has_tags(without_counts(job.tags), member.tags, member.facts)]
+    tags = [pause.tag for pause in active if any(pause.selects(member.tags, member.facts) for member in used)]
     return [tag.removeprefix(f"{HOST_TAG}=") for tag in tags]

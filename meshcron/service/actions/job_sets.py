@@ -111,7 +111,9 @@ class JobSet:
             ("notify.to", "receiver", (job.notify and job.notify.to) or (), "meshcron notify add {} ADDRESS"),
         )
         for field, what, names, hint in named:
-            if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
+            if names and (
+                missing := sorted(set(names) - {resource.name for resource in self._service.resources(what)})
+            ):
                 raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
 
     def reject_cycles(self) -> None:
@@ -162,17 +164,17 @@ class JobSet:
         the other parents, so these must not change at the same time.
         """
         rescheduled = self.parent_edits().names
-        left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
+        left = {change.name: self._jobs[change.name] for change in self.changes if change.action != "same"}
         above = {name: self._ancestors(name) for name in left}
         groups: list[list[Wanted]] = []
         while left:
-            ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
+            ready = [wanted for name, wanted in left.items() if above[name].isdisjoint(left)]
             assert ready, "cycles were rejected earlier"
-            groups += [[one] for one in ready if one.job.name in rescheduled]
-            if others := [one for one in ready if one.job.name not in rescheduled]:
+            groups += [[wanted] for wanted in ready if wanted.job.name in rescheduled]
+            if others := [wanted for wanted in ready if wanted.job.name not in rescheduled]:
                 groups.append(others)
-            for one in ready:
-                del left[one.job.name]
+            for wanted in ready:
+                del left[wanted.job.name]
         return groups
 
 

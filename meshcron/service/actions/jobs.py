@@ -129,11 +129,11 @@ async def acknowledge(
     if attrs is None:
         raise UnknownJob(name)
     status, index = job_cache.statuses(now_us).compute(attrs), service.index()
-    failed = max((one for one in status.problems if one.status in FAILURES), key=_recency, default=None)
+    failed = max((problem for problem in status.problems if problem.status in FAILURES), key=_recency, default=None)
     missed = missed_run(status.problems)
     if not (status.problems or status.overdue_wall_us or status.suspension):
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
-    run_ids = [one.run_id for one in (failed, missed, *status.problems) if one and one.run_id]
+    run_ids = [problem.run_id for problem in (failed, missed, *status.problems) if problem and problem.run_id]
     if run_id not in {"", *run_ids}:
         what = "another run has failed" if failed else "another run was missed" if missed else "the job became overdue"
         raise Conflict("run_id", f"{what} since", f"check the run {run_ids[0]} first" if run_ids else "check it first")
@@ -156,7 +156,8 @@ def display_name(service: Service, caller: Caller) -> str:
     node_id, user = split_local(caller.name)
     user = user or UNKNOWN_USER
     return next(
-        (f"{user} on {one.name}" for one in service.cluster.member_views() if one.node_id.startswith(node_id)), user
+        (f"{user} on {member.name}" for member in service.cluster.member_views() if member.node_id.startswith(node_id)),
+        user,
     )
 
 

@@ -34,9 +34,9 @@ async def replace_ping_url(service: Service, caller: Caller, name: str, node_id:
     """
     secret = new_uuid()
     response = await service.write(JobResponse, SetPingUrl(name, secret_hash(secret), caller.actor))
-    online = (one for one in service.cluster.member_views() if one.status == ALIVE)
-    members = sorted(online, key=lambda one: (one.node_id != node_id, not one.can_vote))
-    bases = [*(one.ping_url for one in members), public_url, *(one.url for one in members)]
+    online = (member for member in service.cluster.member_views() if member.status == ALIVE)
+    members = sorted(online, key=lambda member: (member.node_id != node_id, not member.can_vote))
+    bases = [*(member.ping_url for member in members), public_url, *(member.url for member in members)]
     bases.append(service.cluster.page_url())  # last, because a shared page often has a self-signed certificate
     path = PING_PATH + secret
     return PingUrl(response.view, path, [base + path for base in dict.fromkeys(bases) if base])

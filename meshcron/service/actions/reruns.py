@@ -76,7 +76,7 @@ def plan_rerun(
     if is_range(first):
         period = f"--since {instant_text(first.scheduled_wall_us)} --until {instant_text(first.until_wall_us)}"
         raise Conflict("run", "this record covers several times", f"meshcron run {view.job.name} {period}")
-    if time_of(first) > now_us and not any(one.started_wall_us for one in records):
+    if time_of(first) > now_us and not any(record.started_wall_us for record in records):
         raise Conflict("run", "this run is not due yet", "wait until it has ended")
     env = _variables(view.job, records)
     on = _failed_machines(service, view, records) if only_failed else _machines(service, view.job, records)
@@ -121,7 +121,9 @@ async def start(service: Service, caller: Caller, plan: Rerun, *, key: str = "")
 
 def unfinished_machines(run: RunSummary) -> list[str]:
     """The machines on which a run failed, and those that its rollout left out for that reason."""
-    left_out = (one.agent for one in run.parts if one.status == "skipped" and one.last_line.startswith(ROLLOUT_FAILED))
+    left_out = (
+        part.agent for part in run.parts if part.status == "skipped" and part.last_line.startswith(ROLLOUT_FAILED)
+    )
     return [*run.failed_machines, *left_out]
 
 
@@ -174,10 +176,14 @@ def _unknown(job: Job, what: str) -> Conflict:
 
 def _variables(job: Job, records: Sequence[Execution]) -> dict[str, str] | None:
     """Before protocol 8, a run that was skipped before it had a due time lost its variables."""
-    complete = [one for one in records if one.env is not None or one.due_cluster_us or one.status is not Status.SKIPPED]
+    complete = [
+        record
+        for record in records
+        if record.env is not None or record.due_cluster_us or record.status is not Status.SKIPPED
+    ]
     if not complete and records[0].trigger in ("manual", "parent", "retry"):
         raise _unknown(job, "variables")
-    env = next((one.env for one in complete if one.env), {})
+    env = next((record.env for record in complete if record.env), {})
     return {name: value for name, value in env.items() if name not in (SCHEDULED_AT, PARENT_NODES)} or None
 
 
@@ -186,10 +192,12 @@ def _machines(service: Service, job: Job, records: Sequence[Execution]) -> tuple
     is_untriggered = job.on_parent and first.trigger == "parent"
     if not (is_named_run(first.run_id) or is_untriggered or first.trigger == "reboot"):
         return ()
-    lists = [one.node_id or (one.env or {}).get(PARENT_NODES, "") for one in records if not one.agent]
-    lists += [one.node_id for one in service.catalog.waiting_of(first.run_id)]
-    members = {one.node_id: one.name for one in service.cluster.member_views()}
-    names = {one.agent for one in records if one.agent} | {members.get(one, "") for one in " ".join(lists).split()}
+    lists = [record.node_id or (record.env or {}).get(PARENT_NODES, "") for record in records if not record.agent]
+    lists += [waiting_run.node_id for waiting_run in service.catalog.waiting_of(first.run_id)]
+    members = {member.node_id: member.name for member in service.cluster.member_views()}
+    names = {record.agent for record in records if record.agent} | {
+        members.get(node_id, "") for node_id in " ".join(lists).split()
+    }
     if not names or "" in names:  # an empty list would select all machines
         raise _unknown(job, "machines")
     return tuple(sorted(names))
@@ -203,7 +211,7 @@ def _failed_machines(service: Service, view: JobView, records: Sequence[Executio
     failed = unfinished_machines(run_of(records, service.cluster.cluster_wall_us()))
     if not (names := sorted({*failed, *missed_machines(service, view.job, records)})):
         raise Conflict("run", "this run did not fail on any machine", "repeat the whole run")
-    for child in (one.job for one in service.jobs(view.dependents)):
+    for child in (child.job for child in service.jobs(view.dependents)):
         if child.on_parent and not child.disabled:
             why = f"the child job {child.name!r} has on_parent, so it would leave out the other machines"
             raise Conflict("only_failed", why, "repeat the whole run")

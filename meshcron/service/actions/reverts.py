@@ -45,7 +45,7 @@ class Revert(NamedTuple):
     @property
     def warnings(self) -> list[str]:
         """The advice, in the words of `meshcron set`."""
-        return [one.message(self.job.name, "command") for one in self.advice]
+        return [advice.message(self.job.name, "command") for advice in self.advice]
 
 
 async def preview(service: Service, id_: str) -> Revert:

@@ -118,10 +118,14 @@ async def kill_run(
     service: Service, caller: Caller, run_id: str, *, execution_id: str = "", key: str = ""
 ) -> KillResult:
     """Kills a run, or only the execution with this internal id. Raises UnknownExecution."""
-    before = [one for one in service.open_executions() if one.run_id == run_id]
+    before = [execution for execution in service.open_executions() if execution.run_id == run_id]
     response = await service.write(StopResponse, StopRun(run_id, execution_id, caller.actor), key)
     offline, killed = service.offline(), set(response.public_ids)
-    unreached = {one.public_id: one.agent for one in before if one.node_id in offline and one.public_id in killed}
+    unreached = {
+        execution.public_id: execution.agent
+        for execution in before
+        if execution.node_id in offline and execution.public_id in killed
+    }
     return KillResult(response.run_id, response.public_ids, unreached)
 
 
@@ -142,7 +146,9 @@ def allowed_machines(service: Service, caller: Caller, job: Job) -> list[str]:
     tags. An editor may use all, because an editor could change the tags anyway."""
     wanted, everywhere = without_counts(job.tags), caller.may("editor")
     return [
-        each.name for each in service.cluster.member_views() if everywhere or has_tags(wanted, each.tags, each.facts)
+        member.name
+        for member in service.cluster.member_views()
+        if everywhere or has_tags(wanted, member.tags, member.facts)
     ]
 
 
@@ -150,7 +156,7 @@ def _check_machines(service: Service, caller: Caller, name: str, machines: Seque
     """Raises Forbidden if the caller may not run the job on one of these machines. The leader rejects unknown names."""
     allowed = allowed_machines(service, caller, service.job(name).job)
     for machine in machines:
-        if machine not in allowed and any(machine == each.name for each in service.cluster.member_views()):
+        if machine not in allowed and any(machine == member.name for member in service.cluster.member_views()):
             raise Forbidden(f"{machine!r} does not have the tags of {name!r}: this needs a token with the role editor")
 
 
@@ -171,7 +177,7 @@ def _find_execution(service: Service, name: str, public_id: str) -> Execution:
     try:
         return service.execution(name, public_id)
     except (UnknownJob, UnknownExecution):
-        for each in service.history(filters={"status": Status.RUNNING}, limit=RUNNING_MAX):
-            if each.public_id == public_id and service.job_name(each.uid) == name:
-                return each
+        for execution in service.history(filters={"status": Status.RUNNING}, limit=RUNNING_MAX):
+            if execution.public_id == public_id and service.job_name(execution.uid) == name:
+                return execution
         raise

@@ -46,7 +46,9 @@ class Members:
 
     def invitations(self) -> list[Invitation]:
         """All invitations, oldest first."""
-        return sorted(map(invitation_of, self._service.resources("invitation")), key=lambda one: one.created_wall_us)
+        return sorted(
+            map(invitation_of, self._service.resources("invitation")), key=lambda invitation: invitation.created_wall_us
+        )
 
     async def invite(
         self, caller: Caller, uses: int = 1, lifetime_us: int = LIFETIME_US, key: str = ""
@@ -88,6 +90,6 @@ class Members:
 
 def _gates(members: Iterable[MemberView]) -> tuple[tuple[str, int], ...]:
     """The gates of the online voters, the leader first: the best address of each, then the second best, and so on."""
-    voters = [one for one in members if one.leader or (one.voter and one.status == ALIVE)]
-    voters.sort(key=lambda one: not one.leader)
-    return tuple(gate for gate in chain(*zip_longest(*(one.gates for one in voters))) if gate)[:GATES_MAX]
+    voters = [member for member in members if member.leader or (member.voter and member.status == ALIVE)]
+    voters.sort(key=lambda voter: not voter.leader)
+    return tuple(gate for gate in chain(*zip_longest(*(voter.gates for voter in voters))) if gate)[:GATES_MAX]

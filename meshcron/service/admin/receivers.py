@@ -142,4 +142,4 @@ def receiver_of(resource: Resource) -> Receiver:
 
 def last_delivery(deliveries: Iterable[Delivery]) -> Delivery | None:
     """The newest failed delivery, or else the newest delivery. A receiver may have several addresses."""
-    return max(deliveries, key=lambda one: (bool(one.error), one.at_wall_us), default=None)
+    return max(deliveries, key=lambda delivery: (bool(delivery.error), delivery.at_wall_us), default=None)

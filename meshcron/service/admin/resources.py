@@ -91,13 +91,17 @@ class Resources:
     def all(self) -> list[Resource]:
         """The resources, sorted by name."""
         prefix = self._rules.internal_prefix
-        return [one for one in self._service.resources(self.KIND) if not (prefix and one.name.startswith(prefix))]
+        return [
+            resource
+            for resource in self._service.resources(self.KIND)
+            if not (prefix and resource.name.startswith(prefix))
+        ]
 
     def get(self, name: str) -> Resource:
         """Raises NotFound."""
-        for one in self.all():
-            if one.name == name:
-                return one
+        for resource in self.all():
+            if resource.name == name:
+                return resource
         raise NotFound(self.KIND, name)
 
     def users(self) -> dict[str, list[str]]:

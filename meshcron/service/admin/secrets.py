@@ -36,9 +36,9 @@ class Secrets(Resources):
         if keyring.plain_receivers():  # they may get encrypted before the agents have the new key
             await keyring.data_key(caller.actor)
         keys, vault = keyring.data_keys(), keyring.vault
-        ours = [each for each in keys if vault.has_key_of(each.body)]
-        for each in ours:
-            await self._put(caller, each.name, vault.protected_for(each.name, each.body, other))
+        ours = [data_key for data_key in keys if vault.has_key_of(data_key.body)]
+        for data_key in ours:
+            await self._put(caller, data_key.name, vault.protected_for(data_key.name, data_key.body, other))
         return len(keys), len(keys) - len(ours)
 
     def _valid_value(self, value: object) -> str:

@@ -131,12 +131,15 @@ class Tokens:
     def check_room(self, parent: Token) -> None:
         """Raises Conflict if one more device would sign out the oldest device of `parent`."""
         now_us, known = self._wall_clock_us(), self._service.catalog.tokens()
-        if sum(one.parent == parent.sha256 and one.expires_wall_us > now_us for one in known) >= DEVICES_PER_TOKEN_MAX:
+        if (
+            sum(token.parent == parent.sha256 and token.expires_wall_us > now_us for token in known)
+            >= DEVICES_PER_TOKEN_MAX
+        ):
             why = f"the token behind this link already has {DEVICES_PER_TOKEN_MAX} devices"
             raise Conflict("token", why, "revoke one in Settings")
 
     def _by_id(self, id_: str) -> Token | None:
-        return next((one for one in self._service.catalog.tokens() if one.id == id_), None)
+        return next((token for token in self._service.catalog.tokens() if token.id == id_), None)
 
     def _uid(self, name: str) -> int:
         if uid := self._service.job_uid(name):

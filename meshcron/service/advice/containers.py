@@ -37,7 +37,7 @@ def flaws(job: Job, theirs: Listings, machines: Listings, protocol: int) -> Iter
         yield _waiting(job, why, theirs, machines)
     if why or not theirs:
         return
-    holder = next(one for one in theirs if name in one.names)
+    holder = next(listing for listing in theirs if name in listing.names)
     (container,) = holder.names[name]
     if needs_stop(job) and (why := holder.unstoppable.get(container, "")):
         text = f'runs of "{job.name}" will fail: {holder.machine} cannot stop processes in {container}, because {why}'
@@ -51,7 +51,9 @@ def flaws(job: Job, theirs: Listings, machines: Listings, protocol: int) -> Iter
         yield Advice("container", text, ('create the container again with --init, or with "init: true" in Compose',))
     full = stored_name(name, theirs, protocol)
     if name == container:
-        if others := [one for one in _full_names(name, theirs) if holder.names.get(one) != [container]]:
+        if others := [
+            full_name for full_name in _full_names(name, theirs) if holder.names.get(full_name) != [container]
+        ]:
             text = f'while container {name} is stopped, "{job.name}" would run in the Compose service {others[0]}'
             rename = (f"rename container {name}, then", ANOTHER)
             yield Advice("container", text, rename if full == name else ({"container": full},))
@@ -64,12 +66,14 @@ def _waiting(job: Job, why: str, theirs: Listings, machines: Listings) -> Advice
     name = job.container
     text = f'runs of "{job.name}" will wait for container {name} ({why})'
     remedy: list[str | Edit] = ["start the container, or", ANOTHER]
-    if holders := [one for one in theirs if name in one.names]:
-        choices = [one for one in _full_names(name, theirs) if not why_not_one(one, theirs)][:CHOICES_MAX]
+    if holders := [listing for listing in theirs if name in listing.names]:
+        choices = [full_name for full_name in _full_names(name, theirs) if not why_not_one(full_name, theirs)][
+            :CHOICES_MAX
+        ]
         remedy = _one_of(choices) or [ANOTHER if len(holders) == 1 else {HOST: "NAME"}]
-    elif any(one.error == NO_RESPONSE.error for one in theirs):
+    elif any(listing.error == NO_RESPONSE.error for listing in theirs):
         text, remedy = f'"{job.name}" needs container {name}, which was not found in time ({why})', ["meshcron doctor"]
-    elif elsewhere := [one.machine for one in machines if name in one.names]:
+    elif elsewhere := [listing.machine for listing in machines if name in listing.names]:
         text += f". {elsewhere[0]} has it, but does not match the job's tags"
         if len(elsewhere) == 1 and list(job.tags or ()) == [HOST_TAG]:
             remedy = [{HOST: elsewhere[0]}]
@@ -77,7 +81,7 @@ def _waiting(job: Job, why: str, theirs: Listings, machines: Listings) -> Advice
         text += ". " + ", ".join(f"{full} is running as {container}" for full, container in others)
         # No command: the candidate may be the database of an unrelated project.
         remedy = ["start the container. Change the job's container only if its project was renamed"]
-    elif all(one.error for one in theirs):
+    elif all(listing.error for listing in theirs):
         remedy = ["make sure that the agent runs, and can use the docker or podman command"]
     return Advice("container", text, tuple(remedy))
 
@@ -92,4 +96,6 @@ def _one_of(names: Iterable[str]) -> list[str | Edit]:
 
 def _full_names(service: str, machines: Listings) -> list[str]:
     """PROJECT/SERVICE for each project that has the service."""
-    return sorted({name for one in machines for name in one.names if name.endswith(PROJECT_SEPARATOR + service)})
+    return sorted(
+        {name for listing in machines for name in listing.names if name.endswith(PROJECT_SEPARATOR + service)}
+    )

@@ -28,7 +28,7 @@ def variables(job: Job, names: Collection[str]) -> Iterator[Advice]:
     env = job.env or {}
     if "PATH" in names and {"$PATH", "${PATH}"} & set(env.get("PATH", "").split(":")):
         yield Advice("env.PATH", "$PATH is not expanded in a variable; list each directory, such as /usr/bin:/bin")
-    for name in (one for one in EFFECTS if one in env and one in names):
+    for name in (variable for variable in EFFECTS if variable in env and variable in names):
         if not _is_in_effect(job, name, env[name]):
             text = f"{name} has no special meaning in meshcron: {EFFECTS[name]}"
             yield Advice(f"env.{name}", text, _remedy(job, name, env[name]))

@@ -62,11 +62,11 @@ def sleeping_machines(
 
 def _sleepers(job: Job, members: Sequence[MemberView]) -> tuple[set[str], set[str]]:
     """The sometimes offline machines without which a job cannot run, and those without which it misses a run."""
-    sleepers = {one.name for one in members if is_sometimes_offline(one.facts)}
+    sleepers = {member.name for member in members if is_sometimes_offline(member.facts)}
     if not sleepers:
         return set(), set()
     wanted = without_counts(job.tags)
-    targets = {one.name for one in members if has_tags(wanted, one.tags, one.facts)}
+    targets = {member.name for member in members if has_tags(wanted, member.tags, member.facts)}
     required = sleepers.intersection(job.needs) | (targets if targets <= sleepers else set())
     is_for_each = not (lowest_count(job.tags) or job.container or job.on_parent)
     return required, required | (targets & sleepers if is_for_each else set())

@@ -60,7 +60,7 @@ class _NoEquivalent(Exception):
 
 def needs_project(job: Job) -> bool:
     """Whether the advice on a job needs the machines' listings, to name its Compose project."""
-    return any(one.text.endswith(FIND_PROJECT) for one in unstoppable(job))
+    return any(advice.text.endswith(FIND_PROJECT) for advice in unstoppable(job))
 
 
 def unstoppable(job: Job, machines: Listings = ()) -> Iterator[Advice]:
@@ -153,8 +153,10 @@ def _project(options: str, directory: str, service: str, machines: Listings) -> 
     file = given.get("-f") or given.get("--file")
     if not (directory or file):
         raise _NoEquivalent
-    files = {posixpath.normpath(posixpath.join(directory, one)) for one in ([file] if file else COMPOSE_FILES)}
-    names = {name for one in machines for name, path in one.compose_files.items() if path in files}
+    files = {
+        posixpath.normpath(posixpath.join(directory, file_name)) for file_name in ([file] if file else COMPOSE_FILES)
+    }
+    names = {name for listing in machines for name, path in listing.compose_files.items() if path in files}
     found = [name for name in names if name.endswith(PROJECT_SEPARATOR + service) and is_valid_name(name)]
     return found[0].partition(PROJECT_SEPARATOR)[0] if len(found) == 1 else UNKNOWN_PROJECT
 

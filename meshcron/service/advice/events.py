@@ -18,7 +18,10 @@ def lost_alerts(job: Job, receivers: Mapping[str, Receiver]) -> Iterator[Advice]
     """A warning if the events of a job leave out an alert that one of its receivers would get otherwise."""
     if job.notify is None or (own := job.notify.on) is None:
         return
-    omitted = {one.name: set(one.receiver.on).difference(own) for one in subscriptions_of(receivers, job)}
+    omitted = {
+        subscription.name: set(subscription.receiver.on).difference(own)
+        for subscription in subscriptions_of(receivers, job)
+    }
     if not (names := [name for name, events in omitted.items() if not events.isdisjoint(ALERTS)]):
         return
     restored = [event for event in DEFAULT_EVENTS if any(event in omitted[name] for name in names)]

@@ -142,14 +142,16 @@ def _is_condition(command: Command) -> bool:
 def _is_preparation(command: Command, later: list[Command]) -> bool:
     """Whether a command only prepares the later ones, or checks that their program exists."""
     if exists := FILE_EXISTS.fullmatch(command.text):
-        return any(re.match(rf"{INTERPRETER}{re.escape(exists[1])}(?!\S)", one.text) for one in later)
+        return any(
+            re.match(rf"{INTERPRETER}{re.escape(exists[1])}(?!\S)", later_command.text) for later_command in later
+        )
     return bool(PREPARATION.match(command.outline) or ALWAYS_TRUE.match(command.text))
 
 
 def as_first_weekday(schedule: str, script: str) -> tuple[str, str] | None:
     """The schedule with `SUN#1` or the like and the script without its condition, if together they mean that."""
     chain, fields = _last_chain(script), schedule.split()
-    is_whole = len(chain) > 1 and not chain[0].start and all(one.operator == "&&" for one in chain[1:])
+    is_whole = len(chain) > 1 and not chain[0].start and all(command.operator == "&&" for command in chain[1:])
     if not is_whole or len(fields) != len(FIELDS):
         return None
     minute, hour, day, month, weekday = fields
@@ -176,7 +178,7 @@ def busy_lock(script: str, depth: int = 0) -> str:
         return ""
     first = _last_after(chain, "||")
     deciding = chain[first:] + [
-        one for one, after in pairwise(commands) if after.operator == "||" and OR_FAIL.fullmatch(after.text)
+        command for command, after in pairwise(commands) if after.operator == "||" and OR_FAIL.fullmatch(after.text)
     ]
     start, end = _inside(chain[-1])
     return next(filter(None, map(_lock_without_wait, deciding)), "") or busy_lock(script[start:end], depth + 1)
@@ -267,7 +269,7 @@ def _last_chain(script: str) -> list[Command]:
 
 def _last_after(commands: list[Command], *operators: str) -> int:
     """The index of the last command that follows one of these operators, or 0."""
-    return max((at for at, one in enumerate(commands) if one.operator in operators), default=0)
+    return max((at for at, command in enumerate(commands) if command.operator in operators), default=0)
 
 
 def _commands(script: str) -> list[Command]:
@@ -285,7 +287,7 @@ def _commands(script: str) -> list[Command]:
 
 def _outline(script: str) -> str:
     """A script of the same length with only the outermost operators; "" if its brackets do not match."""
-    plain = NOT_COMMANDS.sub(lambda one: (" " if one[0].startswith("#") else "_") * len(one[0]), script)
+    plain = NOT_COMMANDS.sub(lambda match: (" " if match[0].startswith("#") else "_") * len(match[0]), script)
     outline, opened = plain, []
     for bracket in BRACKET.finditer(plain):
         if bracket["open"]:

@@ -102,7 +102,7 @@ def child_of_several(job: Job, parent: Job, members: Sequence[MemberView]) -> It
     if parent.standalone or parent.container or parent.on_parent or parent.is_monitor or lowest_count(parent.tags) == 1:
         return
     wanted = without_counts(parent.tags)
-    if sum(has_tags(wanted, one.tags, one.facts) for one in members) > 1:
+    if sum(has_tags(wanted, member.tags, member.facts) for member in members) > 1:
         where, command = (
             ("none", "FIRST && SECOND") if job.when == "success" else ("all", "FIRST || { SECOND; exit 1; }")
         )
@@ -113,11 +113,11 @@ def child_of_several(job: Job, parent: Job, members: Sequence[MemberView]) -> It
 def other_user(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
     """What a job needs in order to run as its user, unless all of its machines accept that user."""
     user, wanted = job.run_as_user, without_counts(job.tags)
-    targets = [one for one in members if has_tags(wanted, one.tags, one.facts)]
-    refusing = [one for one in targets if not accepts_user(user, one.facts, one.protocol)]
+    targets = [member for member in members if has_tags(wanted, member.tags, member.facts)]
+    refusing = [member for member in targets if not accepts_user(user, member.facts, member.protocol)]
     if targets and not refusing:
         return
-    if user == "root" and not any(one.facts.get("meshcron.user") == "root" for one in refusing):
+    if user == "root" and not any(member.facts.get("meshcron.user") == "root" for member in refusing):
         yield Advice("run_as_user", "The job fails on machines whose agent does not run as root.", level="hint")
         return
     needs = f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
@@ -148,9 +148,13 @@ def woken_voters(job: Job, members: Sequence[MemberView]) -> list[str]:
     wanted = without_counts(job.tags)
     machines = [
         wake_warning.Machine(
-            one.name, has_tags(wanted, one.tags, one.facts), one.voter, one.can_vote, is_sometimes_offline(one.facts)
+            member.name,
+            has_tags(wanted, member.tags, member.facts),
+            member.voter,
+            member.can_vote,
+            is_sometimes_offline(member.facts),
         )
-        for one in members
+        for member in members
     ]
     woken = wake_warning.woken_voters(job.needs, machines)
     return [f"{wake_warning.message(job.name, name)}; {remedy}" for name, remedy in woken.items()]

@@ -44,11 +44,19 @@ def _cancels(service: Service, job: Job) -> bool:
     view, catalog = service.find_job(job.name), service.catalog
     if view is None or not view.job.runs_once:
         return False
-    armed = [one for one in catalog.open.values() if one.uid == view.uid and one.status is Status.ARMED]
+    armed = [
+        execution
+        for execution in catalog.open.values()
+        if execution.uid == view.uid and execution.status is Status.ARMED
+    ]
     if view.job.schedule != job.schedule:
-        run_ids = [one.run_id for one in armed] + [one.run_id for one in catalog.waiting_for(view.uid)]
-        old, new = (replace(one, jitter=0, starts_at_wall_us=0, expires_at_wall_us=0) for one in (view.job, job))
+        run_ids = [execution.run_id for execution in armed] + [
+            waiting_run.run_id for waiting_run in catalog.waiting_for(view.uid)
+        ]
+        old, new = (
+            replace(definition, jitter=0, starts_at_wall_us=0, expires_at_wall_us=0) for definition in (view.job, job)
+        )
         return any(map(is_scheduled_run, run_ids)) and first_tick(service, old, 0) != first_tick(service, new, 0)
     records = service.tables.history(filters={"uid": view.uid}, offset=0, limit=RECORDS_MAX)
-    cancelled = (*armed, *(one for one in records if one.revision == view.revision))
-    return any(one.reason == RESCHEDULED + job.schedule for one in cancelled)
+    cancelled = (*armed, *(record for record in records if record.revision == view.revision))
+    return any(execution.reason == RESCHEDULED + job.schedule for execution in cancelled)

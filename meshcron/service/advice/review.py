@@ -74,20 +74,22 @@ class Review:
         if patch is None or patch.keys() & {"schedule", "skip"}:
             found += timing.skipped_working_day(job)
         if patch is None or patch.keys() - SWITCHES:
-            found += (one for one in self._definition(job, patch) if self._hints or one.level != "hint")
+            found += (advice for advice in self._definition(job, patch) if self._hints or advice.level != "hint")
         return found
 
     def of_planned(self, job: Job, patch: JsonObject | None = None) -> list[Advice]:
         """The part of `of_write` that is about the definition itself, without the hints. The job need not be stored."""
-        return [one for one in (*self._basics(job), *self._definition(job, patch)) if one.level != "hint"]
+        return [advice for advice in (*self._basics(job), *self._definition(job, patch)) if advice.level != "hint"]
 
     def of_stored(self, job: Job) -> list[Advice]:
         """The advice for `doctor`: what `add` would say about the job's definition, without the hints."""
         found = [
-            one for one in (*self._basics(job), *self._definition(job, None, is_brief=True)) if one.level != "hint"
+            advice
+            for advice in (*self._basics(job), *self._definition(job, None, is_brief=True))
+            if advice.level != "hint"
         ]
         if source_of(job) in IMPORT_SOURCES:  # the import copies cron's variables on purpose
-            return [one for one in found if not one.field.startswith("env.")]
+            return [advice for advice in found if not advice.field.startswith("env.")]
         return found
 
     async def list_containers(self, jobs: Iterable[Job], seconds: float = REQUEST_SECONDS) -> None:
@@ -109,23 +111,23 @@ class Review:
         if not (job.container and self._listings):
             return []
         theirs = self._listings_of(job)
-        is_listed = any(job.container in one.names for one in theirs)
-        if trusts_offline and not is_listed and any(one.status != ALIVE for one in self._targets(job)):
+        is_listed = any(job.container in listing.names for listing in theirs)
+        if trusts_offline and not is_listed and any(member.status != ALIVE for member in self._targets(job)):
             return []
         return list(containers.flaws(job, theirs, self._listings, self._protocol))
 
     def _targets(self, job: Job) -> list[MemberView]:
         wanted = without_counts(job.tags)
-        return [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
+        return [member for member in self._members if has_tags(wanted, member.tags, member.facts)]
 
     def _listings_of(self, job: Job) -> list[MachineContainers]:
         """The listings of the machines that have the job's tags."""
-        names = {one.name for one in self._targets(job)}
-        return [one for one in self._listings if one.machine in names]
+        names = {member.name for member in self._targets(job)}
+        return [listing for listing in self._listings if listing.machine in names]
 
     @cached_property
     def _members(self) -> list[MemberView]:
-        return [one for one in self._service.cluster.member_views() if one.status != LEFT]
+        return [member for member in self._service.cluster.member_views() if member.status != LEFT]
 
     @cached_property
     def _protocol(self) -> int:
@@ -137,7 +139,7 @@ class Review:
 
     @cached_property
     def _has_sleepers(self) -> bool:
-        return any(is_sometimes_offline(one.facts) for one in self._members)
+        return any(is_sometimes_offline(member.facts) for member in self._members)
 
     def _basics(self, job: Job) -> Iterator[Advice]:
         yield from _about("executor_config", forms.without_effect(job) + http_jobs.literal_credentials(job))
@@ -163,7 +165,7 @@ class Review:
         yield from timing.unset_variables(self._service, job) if is_given(*timing.SCRIPT_KEYS) else ()
         listings = self._listings_of(job) if self._listings and engine_exec.needs_project(job) else ()
         yield from (unstoppable := list(engine_exec.unstoppable(job, listings)))
-        is_converted = any(engine_exec.OUTLINE not in one.remedy for one in unstoppable)  # with a checked pipe
+        is_converted = any(engine_exec.OUTLINE not in advice.remedy for advice in unstoppable)  # with a checked pipe
         if is_given("command", "executor_config") and not is_converted:
             yield from (*commands.not_a_program(job), *commands.hidden_failures(job), *commands.ineffective_lock(job))
         if is_given("command", "executor_config", "schedule", "overdue_after"):

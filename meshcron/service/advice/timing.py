@@ -98,6 +98,10 @@ def first_tick(service: Service, job: Job, since_us: int) -> int:
 def _has_run(service: Service, uid: int, since_us: int, until_us: int) -> bool:
     """Whether a run that was due in this period has started, or is about to."""
     recorded = service.history(filters={"uid": uid, "since_wall_us": since_us, "until_wall_us": until_us})
-    ticks = [one.scheduled_wall_us for one in service.catalog.open.values() if one.uid == uid]
-    ticks += [one.scheduled_wall_us for one in service.catalog.waiting.values() if one.uid == uid]
-    return any(one.status != Status.SKIPPED for one in recorded) or any(since_us <= one <= until_us for one in ticks)
+    ticks = [execution.scheduled_wall_us for execution in service.catalog.open.values() if execution.uid == uid]
+    ticks += [
+        waiting_run.scheduled_wall_us for waiting_run in service.catalog.waiting.values() if waiting_run.uid == uid
+    ]
+    return any(execution.status != Status.SKIPPED for execution in recorded) or any(
+        since_us <= tick_us <= until_us for tick_us in ticks
+    )

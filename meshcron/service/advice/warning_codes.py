@@ -78,7 +78,7 @@ def _script(job: Job) -> str:
         script = f"set {script[shell.end() :]}" if shell else ""
     else:
         script = _nested_script(script) or (script if job.shell else "")
-    plain = NOT_COMMANDS.sub(lambda one: " " if one[0].startswith(("#", "\\\n")) else "_", script)
+    plain = NOT_COMMANDS.sub(lambda match: " " if match[0].startswith(("#", "\\\n")) else "_", script)
     return re.sub(r"\|&?\s*", "|", plain)  # a pipe can continue on the next line
 
 

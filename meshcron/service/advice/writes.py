@@ -18,8 +18,10 @@ from meshcron.service.service import Service
 
 def dropped_fields(body: JsonObject, old: Job, new: Job) -> list[str]:
     """A warning if replacing a job has reset fields that the request omits, as a client for Dkron does."""
-    changed = (one for one in FIELDS if getattr(old, one.attribute) != getattr(new, one.attribute) == default_of(one))
-    keys = ", ".join(one.key for one in changed if one.key not in body)
+    changed = (
+        field for field in FIELDS if getattr(old, field.attribute) != getattr(new, field.attribute) == default_of(field)
+    )
+    keys = ", ".join(field.key for field in changed if field.key not in body)
     return [f"the job was replaced as a whole, so it has lost the fields that were not given: {keys}"] if keys else []
 
 
@@ -29,15 +31,18 @@ def dispatched_runs(service: Service, job: Job) -> list[str]:
     stored = None if job.disabled else catalog.named(job.name)
     armed = (catalog.open[id_] for id_ in stored.open_ids) if stored else ()
     outdated = [
-        one
-        for one in armed
-        if one.status is Status.ARMED
-        and not (one.stop or one.is_check)
-        and catalog.definition(one.uid, one.revision) != job
+        execution
+        for execution in armed
+        if execution.status is Status.ARMED
+        and not (execution.stop or execution.is_check)
+        and catalog.definition(execution.uid, execution.revision) != job
     ]
     if not outdated:
         return []
-    count, last = len({one.run_id for one in outdated}), time_words(max(one.scheduled_wall_us for one in outdated))
+    count, last = (
+        len({execution.run_id for execution in outdated}),
+        time_words(max(execution.scheduled_wall_us for execution in outdated)),
+    )
     if count == 1:
         return [f"the run at {last} was already dispatched, so it starts with the previous definition"]
     return [f"{count} runs up to {last} were already dispatched, so they start with the previous definition"]
@@ -46,12 +51,22 @@ def dispatched_runs(service: Service, job: Job) -> list[str]:
 def runs_of_deleted(service: Service, name: str) -> list[Advice]:
     """A warning if a deleted job of this name has open runs. They do not count for the concurrency of a new job."""
     catalog, own_uid = service.catalog, service.job_uid(name)
-    found = [one for one in catalog.open.values() if one.uid != own_uid and catalog.job_name(one.uid) == name]
+    found = [
+        execution
+        for execution in catalog.open.values()
+        if execution.uid != own_uid and catalog.job_name(execution.uid) == name
+    ]
     if not found:
         return []
-    machines = listed(sorted({one.agent for one in found}))
+    machines = listed(sorted({execution.agent for execution in found}))
     text = f"a run of the deleted job is still open on {machines}, and the restored job can overlap it"
-    return [Advice("", text, (f"enable the job after that run, or meshcron kill {min(one.run_id for one in found)}",))]
+    return [
+        Advice(
+            "",
+            text,
+            (f"enable the job after that run, or meshcron kill {min(execution.run_id for execution in found)}",),
+        )
+    ]
 
 
 def not_checked(cause: str) -> str:
@@ -91,7 +106,7 @@ def blocked_children(service: Service, job: Job) -> list[str]:
         if child.job.disabled or has_own_schedule(child.job, child.next_wall_us):
             continue
         others = (service.catalog.named(name) for name in child.job.parent_jobs if name != job.name)
-        if any(one and not stop_of(one.job, now_us) for one in others):
+        if any(other_parent and not stop_of(other_parent.job, now_us) for other_parent in others):
             warnings.append(
                 f'"{child.job.name}" waits for all of its parents, so it does not run while "{job.name}" is disabled'
             )

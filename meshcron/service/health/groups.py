@@ -96,7 +96,7 @@ class FailureGroups:
 
 def groups_of(failed: Iterable[FailedJob]) -> list[Group[FailedJob]]:
     """The groups among these jobs, largest first."""
-    return grouped(failed, lambda one: one.name, lambda one: one.cause)[0]
+    return grouped(failed, lambda failed_job: failed_job.name, lambda failed_job: failed_job.cause)[0]
 
 
 def _common_cause(causes: Sequence[Cause | None]) -> Cause | None:

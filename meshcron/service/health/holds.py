@@ -76,14 +76,14 @@ class Holds:
     ) -> None:
         self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
         self.is_blacked_out, self._shows_retries = is_blacked_out, shows_retries
-        self.offline = {one.node_id: one for one in members if one.status == FAILED}
-        self._names = {one.name for one in members if one.status != LEFT}
-        self._offline_names = {one.name for one in self.offline.values()}
-        self._sleepers = {one.name for one in members if is_sometimes_offline(one.facts)}
-        self._asleep = {one.name for one in self.offline.values() if one.is_asleep}
+        self.offline = {member.node_id: member for member in members if member.status == FAILED}
+        self._names = {member.name for member in members if member.status != LEFT}
+        self._offline_names = {member.name for member in self.offline.values()}
+        self._sleepers = {member.name for member in members if is_sometimes_offline(member.facts)}
+        self._asleep = {member.name for member in self.offline.values() if member.is_asleep}
         self._matching: dict[frozenset[tuple[str, str]], tuple[set[str], set[str]]] = {}
-        self._pauses = {tag: one for tag, one in catalog.paused_parts.items() if one.covers(now_us)}
-        self._paused = {one.name: pause for one in members if (pause := self._pause_of_machine(one))}
+        self._pauses = {tag: pause for tag, pause in catalog.paused_parts.items() if pause.covers(now_us)}
+        self._paused = {member.name: pause for member in members if (pause := self._pause_of_machine(member))}
         self.has_unavailable_machines = bool(self.offline or self._paused)
         """If no machine is offline or paused, only `tags` and `needs` make a job's holds depend on its machines."""
 
@@ -98,14 +98,18 @@ class Holds:
             if job.parent_jobs and (note := self.pause_by_parents(attrs)):
                 found.append(Hold("paused", note))
         hold = min(found, key=_urgency, default=None)
-        return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
+        return (
+            self._wait_for({name for other_hold in found for name in other_hold.sleepers})
+            if hold and hold.sleepers
+            else hold
+        )
 
     def pause_by_parents(self, attrs: JobAttributes) -> str:
         """Why the parents of a job do not trigger it; "" if they can."""
         return pause_by_parents(self._catalog, attrs, self._now_us, self._paused_machines)
 
     def _paused_machines(self, job: Job) -> str:
-        return next((one.note for one in self._of_machine_pauses(job) if one.status), "") if self._paused else ""
+        return next((hold.note for hold in self._of_machine_pauses(job) if hold.status), "") if self._paused else ""
 
     def notes_of(self, uid: int) -> Sequence[Note]:
         return self._notes(uid) if uid in self._catalog.holders.by_job else ()
@@ -113,29 +117,31 @@ class Holds:
     def _of_notes(self, uid: int) -> Iterable[Hold]:
         notes = self.notes_of(uid)
         for kind, group in groupby(
-            notes, lambda one: (one.kind, one.kind == "no_report" and one.machine in self._asleep)
+            notes, lambda note: (note.kind, note.kind == "no_report" and note.machine in self._asleep)
         ):
             first, *more = group
             status = None if kind[1] else NOTED.get(first.kind)
-            text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
+            text = sleep_words([note.machine for note in (first, *more)]) if kind[1] else first.text
             others = f" ({and_more(len(more))})" if more and not kind[1] else ""
-            yield Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
+            yield Hold(status, text + others, min(note.since_wall_us for note in (first, *more)))
 
     def _of_open(self, attrs: JobAttributes) -> Iterable[Hold]:
         """One execution that has not started stands for the whole backlog of its machine."""
         stalled, behind = set[str](), set[str]()
-        for one in self.open(attrs):
-            if one.status is Status.RUNNING and one.node_id in self.offline:
-                stalled.add(one.agent)
-            elif one.node_id in behind:
+        for execution in self.open(attrs):
+            if execution.status is Status.RUNNING and execution.node_id in self.offline:
+                stalled.add(execution.agent)
+            elif execution.node_id in behind:
                 continue
-            elif one.node_id in self.offline and one.scheduled_wall_us <= self._now_us:
-                behind.add(one.node_id)
-                yield self._wait_for([one.agent])
-            elif is_late(one, self._now_us) and not attrs.job.disabled:
-                behind.add(one.node_id)
-                status: Word | None = None if one.agent in self._sleepers else "waiting"  # it may have just woken up
-                yield Hold(status, f"{rounded(self._now_us - one.scheduled_wall_us)} late on {one.agent}")
+            elif execution.node_id in self.offline and execution.scheduled_wall_us <= self._now_us:
+                behind.add(execution.node_id)
+                yield self._wait_for([execution.agent])
+            elif is_late(execution, self._now_us) and not attrs.job.disabled:
+                behind.add(execution.node_id)
+                status: Word | None = (
+                    None if execution.agent in self._sleepers else "waiting"
+                )  # it may have just woken up
+                yield Hold(status, f"{rounded(self._now_us - execution.scheduled_wall_us)} late on {execution.agent}")
         if stalled - self._asleep:
             yield Hold("waiting", f"{names(stalled - self._asleep)} went offline")
         elif stalled:
@@ -169,7 +175,7 @@ class Holds:
         note, holder = WAITING_FOR_LOCK + job.lock, self._catalog.locks.holders.get(job.lock)
         if RELEASE_LOCK in reason:
             return Hold("waiting", f"{note}, whose holder is asleep")
-        if holder and any(one.overdue for one in self._catalog.health.by_job.get(holder.uid, {}).values()):
+        if holder and any(record.overdue for record in self._catalog.health.by_job.get(holder.uid, {}).values()):
             return Hold("waiting", f"{note}, whose holder is overdue")
         return Hold("waiting", note, is_expected=self._is_early(job, run_id))
 
@@ -192,7 +198,7 @@ class Holds:
         """The machine of a standalone job need not be online."""
         if unknown := attrs.job.needs and set(attrs.job.needs) - self._names:
             yield Hold("unrunnable", f"no machine is named {names(unknown)}")
-        if not attrs.job.tags or any(one.stage != "leaving" for one in self._catalog.holders.of(attrs.uid)):
+        if not attrs.job.tags or any(holder.stage != "leaving" for holder in self._catalog.holders.of(attrs.uid)):
             return
         online, offline = self._machines(attrs.job)
         awaited = offline.difference(self._paused)
@@ -222,7 +228,7 @@ class Holds:
 
     def _pause_of_machine(self, machine: MemberView) -> Paused | None:
         """The pause of a machine that ends last."""
-        found = (one for one in self._pauses.values() if one.selects(machine.tags, machine.facts))
+        found = (pause for pause in self._pauses.values() if pause.selects(machine.tags, machine.facts))
         return max(found, key=_end_us, default=None)
 
     def _wait_for(self, machines: Collection[str]) -> Hold:
@@ -234,9 +240,9 @@ class Holds:
         """The online and the offline machines that match a job's tags."""
         wanted = without_counts(job.tags)
         if (key := frozenset(wanted.items())) not in self._matching:
-            found = [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
-            offline = {one.name for one in found if one.status == FAILED}
-            self._matching[key] = {one.name for one in found if one.status == ALIVE}, offline
+            found = [member for member in self._members if has_tags(wanted, member.tags, member.facts)]
+            offline = {member.name for member in found if member.status == FAILED}
+            self._matching[key] = {member.name for member in found if member.status == ALIVE}, offline
         return self._matching[key]
 
     def asleep_machines(self, job: Job) -> tuple[str, ...]:
@@ -247,7 +253,7 @@ class Holds:
         return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
 
     def open(self, attrs: JobAttributes) -> Iterable[Execution]:
-        return (one for id_ in sorted(attrs.open_ids) if not (one := self._catalog.open[id_]).is_backfill)
+        return (execution for id_ in sorted(attrs.open_ids) if not (execution := self._catalog.open[id_]).is_backfill)
 
 
 def _urgency(hold: Hold) -> tuple[int, bool]:

@@ -22,8 +22,8 @@ def pause_by_parents(
         child = unvisited.pop()
         if has_own_schedule(child.job, child.next_wall_us):
             continue
-        parents = [one for one in map(catalog.named, child.job.parent_jobs) if one]
-        active = [one for one in parents if not stop_of(one.job, now_us)]
+        parents = [parent for parent in map(catalog.named, child.job.parent_jobs) if parent]
+        active = [parent for parent in parents if not stop_of(parent.job, now_us)]
         if parents and not active:
             return f"paused because {parents[0].job.name} {stop_of(parents[0].job, now_us)}"
         for parent in active:

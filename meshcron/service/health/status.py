@@ -84,7 +84,7 @@ class JobStatus(Struct, frozen=True):
 
     def reason(self, time: Callable[[int], str] = time_words) -> str:
         """The sentence that says why, with its times formatted by `time`."""
-        return "".join(one if isinstance(one, str) else time(one) for one in self.why)
+        return "".join(part if isinstance(part, str) else time(part) for part in self.why)
 
 
 class _Verdict(NamedTuple):
@@ -380,10 +380,10 @@ def _overdue_records(attrs: JobAttributes, records: Collection[Health], *, with_
 def _result(attrs: JobAttributes, records: Collection[Health]) -> str:
     """The last result of a job, apart from its problems. That of its machines comes before that of the whole job."""
     as_a_whole = on_machines = ""
-    for one in records:
-        if (result := one.result) == "skipped":
+    for record in records:
+        if (result := record.result) == "skipped":
             return "skipped"
-        if not one.node_id:
+        if not record.node_id:
             as_a_whole = result
         elif on_machines != "killed" and (result == "killed" or result > on_machines):
             on_machines = result
@@ -395,8 +395,8 @@ def _result(attrs: JobAttributes, records: Collection[Health]) -> str:
 
 def _warning_clauses(warnings: Sequence[RunWarning]) -> Iterable[str]:
     """For each exit code, the words for its warning and its machines."""
-    for code in dict.fromkeys(one.exit_code for one in warnings):
-        where = names(one.machine for one in warnings if one.machine and one.exit_code == code)
+    for code in dict.fromkeys(warning.exit_code for warning in warnings):
+        where = names(warning.machine for warning in warnings if warning.machine and warning.exit_code == code)
         yield f"{warning_words(code)}{f' on {where}' if where else ''}"
 
 
@@ -405,7 +405,7 @@ def _newest_first(problem: Problem) -> tuple[int, int, str]:
 
 
 def _problem_words(what: str, problems: Sequence[Problem]) -> Sentence:
-    where, reason = names(one.machine for one in problems if one.machine), reworded(problems[0].reason)
+    where, reason = names(problem.machine for problem in problems if problem.machine), reworded(problems[0].reason)
     return (f"{what}{f' on {where}' if where else ''}{f': {reason}' if reason else ''}.",)
 
 

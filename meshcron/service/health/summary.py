@@ -21,7 +21,7 @@ def with_statuses(service: Service, message: Message, time: Callable[[int], str]
         return message
     statuses = Statuses(catalog, service.cluster.member_views(), service.cluster.cluster_wall_us())
     receivers, records = service.receivers(), catalog.health.by_job
-    uids = {uid for uid in records if any(one.problems or one.overdue for one in records[uid].values())}
+    uids = {uid for uid in records if any(record.problems or record.overdue for record in records[uid].values())}
     uids.update(catalog.health.suspensions)
     jobs = filter(None, (catalog.named(service.job_name(uid)) for uid in uids))
     found = [

@@ -59,11 +59,11 @@ async def absences(service: Service, job: Job, reason: str, machines: Sequence[s
 async def _absence(service: Service, machine: str, due_us: int, last_us: int) -> Absence:
     """The outage that included a moment from `due_us` to `last_us`."""
     now_us, members = service.cluster.cluster_wall_us(), service.cluster.member_views()
-    member = next((one for one in members if (one.name == machine if machine else one.leader)), None)
+    member = next((member for member in members if (member.name == machine if machine else member.leader)), None)
     is_offline = member is not None and member.status == FAILED
     if member and is_offline and member.silent_us and now_us - member.silent_us <= last_us:
         return Absence(machine, since_us=now_us - member.silent_us)
-    earlier = [one.started_wall_us for one in _ordered_runs(service, machine, 0, due_us)]
+    earlier = [execution.started_wall_us for execution in _ordered_runs(service, machine, 0, due_us)]
     caught_up = [at_us for at_us in earlier if at_us > last_us]
     later = await _first_starts(service, machine, last_us, now_us)
     back_us = min([*caught_up, *later], default=0)
@@ -81,9 +81,9 @@ async def _first_starts(service: Service, machine: str, low_us: int, high_us: in
     starts, until_us = list[int](), high_us
     async for _ in paced(range(STEPS_MAX)):
         found = _ordered_runs(service, machine, low_us + 1, until_us)
-        starts += [one.started_wall_us for one in found]
+        starts += [execution.started_wall_us for execution in found]
         if found:
-            high_us = min(one.scheduled_wall_us for one in found)
+            high_us = min(execution.scheduled_wall_us for execution in found)
         else:
             low_us = until_us
         if high_us - low_us <= SECOND_US:
@@ -96,8 +96,15 @@ def _ordered_runs(service: Service, machine: str, since_us: int, until_us: int) 
     """The latest successes in a period that a leader has ordered: each proves a leader, and a machine that heard it."""
     filters: dict[str, object] = {"status": Status.SUCCESS, "since_wall_us": since_us, "until_wall_us": until_us}
     found = service.history(filters=filters | ({"agent": machine} if machine else {}), limit=READ_MAX)
-    jobs = (service.catalog.definition(one.uid, one.revision) or _current(service, one.uid) for one in found)
-    return [one for one, job in zip(found, jobs, strict=True) if one.started_wall_us and job and not job.standalone]
+    jobs = (
+        service.catalog.definition(execution.uid, execution.revision) or _current(service, execution.uid)
+        for execution in found
+    )
+    return [
+        execution
+        for execution, job in zip(found, jobs, strict=True)
+        if execution.started_wall_us and job and not job.standalone
+    ]
 
 
 def _current(service: Service, uid: int) -> Job | None:

@@ -87,7 +87,7 @@ def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> 
     earlier = service.history(filters={"uid": parent.uid, "until_wall_us": due_us}, limit=EXECUTIONS_MAX)
     for candidate in _runs(service, _of_round(service, child, parent, run, earlier)):
         if not child.job.has_several_parents:  # a skipped run records no parent, but is due when its parent ends
-            if any(one.finished_wall_us == due_us for one in candidate):
+            if any(execution.finished_wall_us == due_us for execution in candidate):
                 return candidate
             continue
         summary = run_of(candidate, due_us)
@@ -99,15 +99,19 @@ def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> 
 
 def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> Run:
     """The run of a child that followed a parent's run."""
-    ends = [one.finished_wall_us for one in run if one.finished_wall_us]
+    ends = [execution.finished_wall_us for execution in run if execution.finished_wall_us]
     if not ends:
         return ()
     filters = {"uid": child.uid, "since_wall_us": min(ends)}
     if not child.job.has_several_parents:  # otherwise it may have waited for another parent
         filters["until_wall_us"] = max(ends)
-    later = [one for one in service.history(filters=filters, limit=EXECUTIONS_MAX) if one.trigger == "parent"]
+    later = [
+        execution
+        for execution in service.history(filters=filters, limit=EXECUTIONS_MAX)
+        if execution.trigger == "parent"
+    ]
     for candidate in _runs(service, _of_round(service, child, parent, run, later[::-1])):
-        if any(one.run_id == run[0].run_id for one in _parent_run(service, child, candidate, parent)):
+        if any(execution.run_id == run[0].run_id for execution in _parent_run(service, child, candidate, parent)):
             return candidate
         if candidate[0].scheduled_wall_us > max(ends) and not service.schedules.rounds(child.job):
             break
@@ -118,13 +122,15 @@ def _of_round(service: Service, child: JobView, parent: JobView, run: Run, other
     """The executions that can belong to a run. Without rounds, a backfill and a live run never do."""
     rounds, time_us = service.schedules.rounds(child.job), logical_us(run[0])
     if rounds and (period := rounds.period(parent.uid, rounds.time_us(parent.uid, run[0]))):
-        found = (one for one in others if rounds.time_us(parent.uid, one) in period)
-        return sorted(found, key=lambda one: (one.status is Status.SKIPPED, logical_us(one) != time_us))
-    return (one for one in others if one.is_backfill == run[0].is_backfill)
+        found = (execution for execution in others if rounds.time_us(parent.uid, execution) in period)
+        return sorted(
+            found, key=lambda execution: (execution.status is Status.SKIPPED, logical_us(execution) != time_us)
+        )
+    return (execution for execution in others if execution.is_backfill == run[0].is_backfill)
 
 
 def _runs(service: Service, executions: Iterable[Execution]) -> Iterable[Run]:
-    run_ids = islice(dict.fromkeys(one.run_id for one in executions), CANDIDATES_MAX)
+    run_ids = islice(dict.fromkeys(execution.run_id for execution in executions), CANDIDATES_MAX)
     return filter(None, (_read(service, run_id) for run_id in run_ids))
 
 

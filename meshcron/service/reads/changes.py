@@ -81,8 +81,8 @@ async def steps(service: Service) -> AsyncIterator[Step]:
         if action == "delete" or identity(name).uid > record.index:  # a uid is the index of the job's creation
             earlier[name] = Identity(name)
         job = identity(name)
-        old, new = (one and _renamed(one, name, identity) for one in (record.old, record.new))
-        if all(one.listed for one in (old, new) if one):
+        old, new = (definition and _renamed(definition, name, identity) for definition in (record.old, record.new))
+        if all(definition.listed for definition in (old, new) if definition):
             yield Step(record, action, job, old, new)
         if action == "rename":
             earlier[name], earlier[record.note.detail.removeprefix("from ")] = Identity(name), job

@@ -55,7 +55,7 @@ class Counting:
         unfinished = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
         starts = range(self._window.from_us // step_us * step_us, self._window.to_us, step_us)
         totals = {from_us: Counter[str]() for from_us in starts}
-        async for from_us, counted in paced((start, one) for start in starts for one in self._read(start)):
+        async for from_us, counted in paced((start, counts) for start in starts for counts in self._read(start)):
             totals[from_us].update(counted)
         found = []
         for from_us, sums in totals.items():

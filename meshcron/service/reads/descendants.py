@@ -33,7 +33,11 @@ async def started_by(service: Service, names: Sequence[str]) -> set[str]:
         for child in service.jobs(parent.dependents if parent else ()):
             job, join = child.job, service.catalog.joins.get(child.uid)
             others = service.jobs(job.parent_jobs) if join else ()
-            present = {one.job.name for one in others if join and join.has_result(one.job.name, one.uid, now_us)}
+            present = {
+                other_parent.job.name
+                for other_parent in others
+                if join and join.has_result(other_parent.job.name, other_parent.uid, now_us)
+            }
             if job.name not in started and follows(child, "success") and set(job.parent_jobs) - present <= succeeding:
                 started.add(job.name)
                 succeeding.add(job.name)

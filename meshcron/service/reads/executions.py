@@ -91,7 +91,9 @@ async def read_output(
     try:
         return await forwarder.output(execution, offset, most)
     except NoLeader:
-        member = next((one for one in service.cluster.member_views() if one.node_id == execution.node_id), None)
+        member = next(
+            (member for member in service.cluster.member_views() if member.node_id == execution.node_id), None
+        )
         if member is None or member.status != FAILED:
             raise
         why = f"{member.name} is {'asleep' if member.is_asleep else 'offline'}, and the output of this run is there"

@@ -51,13 +51,15 @@ class JobRecords:
             if record.uid == view.uid:
                 self._add(record)
         first_index = service.tables.complete_from(view.uid)
-        async for one in history_of(service, view.uid):
-            if one.status.final and one.index >= first_index:  # older ones were kept only because they failed
-                oldest, kept = one, kept + 1
-            if one.reason.startswith(MERGED):  # only the counts of its runs are known
-                self._pruned_until(one.until_wall_us)
-            elif max(one.scheduled_wall_us, one.until_wall_us) >= since_us:
-                self._add(one)
+        async for execution in history_of(service, view.uid):
+            if (
+                execution.status.final and execution.index >= first_index
+            ):  # older ones were kept only because they failed
+                oldest, kept = execution, kept + 1
+            if execution.reason.startswith(MERGED):  # only the counts of its runs are known
+                self._pruned_until(execution.until_wall_us)
+            elif max(execution.scheduled_wall_us, execution.until_wall_us) >= since_us:
+                self._add(execution)
         if (aged_us := service.cluster.cluster_wall_us() - view.job.history.days * DAY_US) > view.created_wall_us:
             self._pruned_until(aged_us)
         if oldest and kept >= view.job.history.runs:
@@ -69,53 +71,55 @@ class JobRecords:
 
     def within(self, period: range, rounds: RoundSource | None, parent: int) -> list[Record]:
         """The records with a logical time in a period, except for repeats that count for a later round."""
-        found = (one for at_us, records in self.by_time.items() if at_us in period for one in records)
-        return [one for one in found if not rounds or rounds.time_us(parent, one) in period]
+        found = (record for at_us, records in self.by_time.items() if at_us in period for record in records)
+        return [record for record in found if not rounds or rounds.time_us(parent, record) in period]
 
     def covering(self, wall_us: int) -> list[Execution]:
         """The records of several times that include this one."""
-        return [one for one in self.ranges if one.scheduled_wall_us <= wall_us <= one.until_wall_us]
+        return [record for record in self.ranges if record.scheduled_wall_us <= wall_us <= record.until_wall_us]
 
-    def _add(self, one: Record) -> None:
-        if isinstance(one, Execution) and is_range(one):
-            self.ranges.append(one)
+    def _add(self, record: Record) -> None:
+        if isinstance(record, Execution) and is_range(record):
+            self.ranges.append(record)
         else:
-            self.by_time[logical_us(one)].append(one)
-            self.by_date[(one.env or {}).get(LOGICAL_TIME, "").partition("T")[0]].append(one)
-            self.by_parent_run[parent_run_of(one)].append(one)
+            self.by_time[logical_us(record)].append(record)
+            self.by_date[(record.env or {}).get(LOGICAL_TIME, "").partition("T")[0]].append(record)
+            self.by_parent_run[parent_run_of(record)].append(record)
 
     def _pruned_until(self, wall_us: int) -> None:
         self.complete_from_us = max(self.complete_from_us, whole_second_us(wall_us) + SECOND_US)
 
 
-def is_range(one: Execution) -> bool:
+def is_range(execution: Execution) -> bool:
     """Whether a record covers several times."""
-    return one.count != 1 or one.until_wall_us > one.scheduled_wall_us
+    return execution.count != 1 or execution.until_wall_us > execution.scheduled_wall_us
 
 
 def missed_machines(service: Service, job: Job, run: Sequence[Execution]) -> set[str]:
     """The members that had to take part in a run, and missed it. For a job with a count, no particular one had to."""
     if runs_anywhere(job) or (lowest_count(job.tags) and not job.on_parent):
         return set()
-    records, due_us = list(run), min(one.scheduled_wall_us for one in run)
+    records, due_us = list(run), min(execution.scheduled_wall_us for execution in run)
     if is_scheduled_run(run[0].run_id):  # a longer outage has one record, apart from the runs
         earlier = service.history(filters={"uid": run[0].uid, "until_wall_us": due_us}, limit=EARLIER_MAX)
-        records += [one for one in earlier if is_range(one) and due_us <= one.until_wall_us]
-    missed = {one.agent for one in records if problem_of(one) == "missed" or reason_of(one.reason) in SUPERSEDED}
-    missed -= {one.agent for one in run if one.status is Status.SUCCESS}
-    return missed & {one.name for one in service.cluster.member_views()}
+        records += [execution for execution in earlier if is_range(execution) and due_us <= execution.until_wall_us]
+    missed = {
+        record.agent for record in records if problem_of(record) == "missed" or reason_of(record.reason) in SUPERSEDED
+    }
+    missed -= {execution.agent for execution in run if execution.status is Status.SUCCESS}
+    return missed & {member.name for member in service.cluster.member_views()}
 
 
-def parent_run_of(one: Record) -> str:
+def parent_run_of(record: Record) -> str:
     """The ID of the run that has triggered a run; "" if none has."""
-    return (one.env or {}).get("MESHCRON_PARENT_RUN", "")
+    return (record.env or {}).get("MESHCRON_PARENT_RUN", "")
 
 
 async def history_of(service: Service, uid: int, since_us: int = 0) -> AsyncIterator[Execution]:
     """A job's executions, the newest record first."""
     async for offset in paced(count(0, PAGE_SIZE)):
         page = service.tables.history(filters={"uid": uid, "since_wall_us": since_us}, offset=offset, limit=PAGE_SIZE)
-        for one in page:
-            yield one
+        for execution in page:
+            yield execution
         if len(page) < PAGE_SIZE:
             return

@@ -78,7 +78,7 @@ def past_time(service: Service, job: Job, at_us: int) -> PastTime:
     next_us = next(filter(None, service.schedules.between(plain, time_us + SECOND_US, time_us + DAY_US)), 0)
     midnight_us = logical_in({LOGICAL_TIME: f"{date}T00:00:00{text[19:]}"}) - HOUR_US  # summer time may have ended
     others = filter(None, chain([next_us], service.schedules.between(plain, midnight_us, time_us - 1)))
-    is_daily = not any(service.schedules.logical_text(plain, one).startswith(date) for one in others)
+    is_daily = not any(service.schedules.logical_text(plain, other_us).startswith(date) for other_us in others)
     return PastTime(at_us, time_us, text, next_us or time_us + DAY_US, date, is_daily)
 
 
@@ -190,14 +190,16 @@ def _of_root(root: JobRecords, time: PastTime) -> list[Record]:
 
 def _of_date(job: JobRecords, own: Sequence[Record], time: PastTime) -> list[Record]:
     """The other runs that can do the work of a daily time, such as a manual repair or a run of an earlier schedule."""
-    scheduled = [one for one in (*own, *job.covering(time.at_us)) if is_scheduled_run(one.run_id)]
-    start_us = min((one.started_wall_us for one in _ended(scheduled) if one.started_wall_us), default=time.at_us)
+    scheduled = [record for record in (*own, *job.covering(time.at_us)) if is_scheduled_run(record.run_id)]
+    start_us = min(
+        (execution.started_wall_us for execution in _ended(scheduled) if execution.started_wall_us), default=time.at_us
+    )
     found = []
-    for one in job.by_date[time.date] if time.is_daily else ():
-        is_plain = is_manual_run(one.run_id) and not as_of_us(one.env)
-        is_early = (scheduled or is_plain) and one.scheduled_wall_us < start_us
-        if not is_early and one not in own:
-            found.append(one)
+    for record in job.by_date[time.date] if time.is_daily else ():
+        is_plain = is_manual_run(record.run_id) and not as_of_us(record.env)
+        is_early = (scheduled or is_plain) and record.scheduled_wall_us < start_us
+        if not is_early and record not in own:
+            found.append(record)
     return found
 
 
@@ -354,7 +356,7 @@ def _of_open_round(
         for root in filter(due.get, due):
             records += _of_date(parent, records, past_time(service, service.job(root).job, due[root]))
         ended = _ended(records)
-        is_repeated |= any(as_of_us(one.env) for one in ended)
+        is_repeated |= any(as_of_us(execution.env) for execution in ended)
         is_due = all(due.values()) and (name in due or follows(parent.view, "success"))
         if not is_due or (ended and all(map(_was_not_due, ended))):
             return []
@@ -376,11 +378,11 @@ def _due_us(service: Service, name: str, tick: int) -> int:
 
 
 def _ended(records: Sequence[Record]) -> list[Execution]:
-    return [one for one in records if isinstance(one, Execution) and one.status.final]
+    return [record for record in records if isinstance(record, Execution) and record.status.final]
 
 
-def _is_success(one: Record) -> bool:
-    return isinstance(one, Execution) and one.status is Status.SUCCESS
+def _is_success(record: Record) -> bool:
+    return isinstance(record, Execution) and record.status is Status.SUCCESS
 
 
 def _is_complete(service: Service, job: Job, ended: Sequence[Execution]) -> bool:
@@ -391,32 +393,39 @@ def _is_complete(service: Service, job: Job, ended: Sequence[Execution]) -> bool
     whole = defaultdict[str, set[str]](set)
     for run_id, run in _runs(ended).items():
         if not (is_manual_run(run_id) and is_named_run(run_id)):
-            machines = {one.agent for one in run if one.agent and not _was_not_due(one)}
+            machines = {execution.agent for execution in run if execution.agent and not _was_not_due(execution)}
             whole[run_id if is_manual_run(run_id) else ""] |= machines
-    succeeded = {one.agent for one in ended if _is_success(one)}
+    succeeded = {execution.agent for execution in ended if _is_success(execution)}
     tags, members = without_counts(job.tags), service.cluster.member_views()
-    matching = {one.name for one in members if has_tags(tags, one.tags, one.facts)}
+    matching = {member.name for member in members if has_tags(tags, member.tags, member.facts)}
     wanted = [*filter(None, whole.values())] or [matching]
     count = 1 if runs_anywhere(job) else 0 if job.on_parent else lowest_count(job.tags)
     if not succeeded:
         return False
-    return any(len(succeeded) >= min(count, len(one)) if count else one <= succeeded for one in wanted)
+    return any(
+        len(succeeded) >= min(count, len(wanted_machines)) if count else wanted_machines <= succeeded
+        for wanted_machines in wanted
+    )
 
 
-def _was_not_due(one: Execution) -> bool:
+def _was_not_due(execution: Execution) -> bool:
     """Whether a skip leaves no work undone. A blackout or calendar skips a run for a past time by the wrong date."""
-    is_excluded = reason_of(one.reason) in (Reason.BLACKOUT, Reason.CALENDAR) and not as_of_us(one.env)
-    return one.status is Status.SKIPPED and (is_excluded or one.reason.startswith((NOT_NEEDED, PARENT_NOT_NEEDED)))
+    is_excluded = reason_of(execution.reason) in (Reason.BLACKOUT, Reason.CALENDAR) and not as_of_us(execution.env)
+    return execution.status is Status.SKIPPED and (
+        is_excluded or execution.reason.startswith((NOT_NEEDED, PARENT_NOT_NEEDED))
+    )
 
 
 def _repeat(service: Service, job: JobRecords, ended: Sequence[Execution]) -> tuple[str, bool]:
     """The newest run whose repeat reaches a machine without a success, and whether `only_failed` applies to it."""
-    succeeded = {one.agent for one in ended if one.status is Status.SUCCESS}
-    children = (one.job for one in service.jobs(job.view.dependents))
+    succeeded = {execution.agent for execution in ended if execution.status is Status.SUCCESS}
+    children = (child.job for child in service.jobs(job.view.dependents))
     may_select = not any(child.on_parent and not child.disabled for child in children)
-    for run_id, run in reversed(_runs([one for one in ended if not is_range(one)]).items()):
-        if not is_named_run(run_id) or any(one.agent not in succeeded for one in run):
-            failed = {one.agent for one in run if one.status in FAILURES} | missed_machines(service, job.view.job, run)
+    for run_id, run in reversed(_runs([execution for execution in ended if not is_range(execution)]).items()):
+        if not is_named_run(run_id) or any(execution.agent not in succeeded for execution in run):
+            failed = {execution.agent for execution in run if execution.status in FAILURES} | missed_machines(
+                service, job.view.job, run
+            )
             return run_id, may_select and bool(failed - succeeded) and bool(succeeded)
     return "", False
 
@@ -424,10 +433,12 @@ def _repeat(service: Service, job: JobRecords, ended: Sequence[Execution]) -> tu
 def _runs(ended: Sequence[Execution]) -> dict[str, list[Execution]]:
     """The last attempts of each run, the oldest run first."""
     runs = defaultdict[str, list[Execution]](list)
-    for one in sorted({one.id: one for one in ended}.values(), key=lambda one: one.index):
-        runs[one.run_id].append(one)
+    for execution in sorted(
+        {execution.id: execution for execution in ended}.values(), key=lambda execution: execution.index
+    ):
+        runs[execution.run_id].append(execution)
     return {run_id: last_attempts(run, _attempt) for run_id, run in runs.items()}
 
 
-def _attempt(one: Execution) -> Attempt:
-    return Attempt(one.attempt, one.agent, one.status)
+def _attempt(execution: Execution) -> Attempt:
+    return Attempt(execution.attempt, execution.agent, execution.status)

@@ -11,7 +11,7 @@ from meshcron.service.service import Service
 
 def with_unknown_machines(service: Service, message: Message) -> Message:
     """A message whose notices of missed runs list those names."""
-    if not any(one.event == "missed" for one in message.notices):
+    if not any(notice.event == "missed" for notice in message.notices):
         return message
     known = {member.name for member in service.cluster.member_views()}
 

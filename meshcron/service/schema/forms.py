@@ -208,7 +208,7 @@ def _suggestion(key: str, names: list[str]) -> str:
     outer, _, inner = key.partition(".")
     if outer in names and inner in _INNER.get(outer, ()):
         return f"; write it as {outer}: {{{inner}: VALUE}}"
-    of_option = [one.key for one in FIELDS if f"--{key}" in one.flags and one.key in names]
+    of_option = [field.key for field in FIELDS if f"--{key}" in field.flags and field.key in names]
     close = of_option or get_close_matches(printable(key).lower(), names, n=1)
     return f"; did you mean {close[0]}?" if close else ""
 

@@ -93,7 +93,7 @@ def _list(kind: types.List, field: Field) -> Check[tuple[object, ...]]:
         if not kind.strict and isinstance(value, str):
             return (item(value, path),) if value else ()
         if not kind.strict and isinstance(value, list):
-            value = [one for one in value if one != ""]  # `set --skip ''` clears the list
+            value = [element for element in value if element != ""]  # `set --skip ''` clears the list
         found = fields.items(value, path, item)
         if kind.if_empty and not found:
             raise InvalidRequest(path, f"is empty: {kind.if_empty}", json.dumps(default_of(field)))
@@ -108,7 +108,11 @@ def _object(struct: type[Struct], field: Field) -> Check[object]:
     def check(value: object, path: str) -> object:
         given = fields.members(value, path)
         found = struct(
-            **{one.attribute: read(given[one.name], f"{path}.{one.name}") for one, read in checks if one.name in given}
+            **{
+                member.attribute: read(given[member.name], f"{path}.{member.name}")
+                for member, read in checks
+                if member.name in given
+            }
         )
         return None if default is None and found == struct() else found
 

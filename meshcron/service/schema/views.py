@@ -93,13 +93,15 @@ def job(
     if status:
         state["health"] = health(status)
     if status and (missed := missed_run(status.problems)):
-        problems = [one for one in status.problems if one.run_id == missed.run_id and one.kind == "missed"]
+        problems = [
+            problem for problem in status.problems if problem.run_id == missed.run_id and problem.kind == "missed"
+        ]
         state["missed"] = {
             "run_id": missed.run_id,
             "scheduled_at": instant_text(missed.due_us),
             "agents": missed.agents,
             "reason": missed.reason,
-            "acknowledged": all(covers(view, one) for one in problems),
+            "acknowledged": all(covers(view, problem) for problem in problems),
         }
     if seen := seen_of(view):
         state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
@@ -153,10 +155,10 @@ def health(status: JobStatus) -> JobHealthJson:
         "note": status.note,
         "asleep": status.asleep,
     }
-    if any(isinstance(one, int) for one in status.why):
+    if any(isinstance(part, int) for part in status.why):
         parts = [""]
-        for one in status.why:
-            parts[-1:] = [parts[-1] + one] if isinstance(one, str) else [parts[-1], instant_text(one), ""]
+        for part in status.why:
+            parts[-1:] = [parts[-1] + part] if isinstance(part, str) else [parts[-1], instant_text(part), ""]
         shown["reason_parts"] = parts
     if status.overdue_wall_us:
         shown["overdue_since"] = instant_text(status.overdue_wall_us)
@@ -167,15 +169,15 @@ def health(status: JobStatus) -> JobHealthJson:
 
 def standalone(holders: Sequence[Holder], notes: Sequence[Note]) -> StandaloneJson:
     """The machines of a standalone job, and the notes about them."""
-    return {"machines": sorted(one.name for one in holders), "notes": [_note(one) for one in notes]}
+    return {"machines": sorted(holder.name for holder in holders), "notes": [_note(note) for note in notes]}
 
 
-def _note(one: Note) -> NoteJson:
-    shown: NoteJson = {"kind": one.kind, "machine": one.machine, "text": one.text}
-    if one.since_wall_us:
-        shown["since"] = instant_text(one.since_wall_us)
-    if one.until_wall_us:
-        shown["until"] = instant_text(one.until_wall_us)
+def _note(note: Note) -> NoteJson:
+    shown: NoteJson = {"kind": note.kind, "machine": note.machine, "text": note.text}
+    if note.since_wall_us:
+        shown["since"] = instant_text(note.since_wall_us)
+    if note.until_wall_us:
+        shown["until"] = instant_text(note.until_wall_us)
     return shown
 
 
