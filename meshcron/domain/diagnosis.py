@@ -100,7 +100,10 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
             yield self.warning
         for endpoint in self.endpoints:
             if endpoint.problem:
-                yield f"etcd at {endpoint.address} is unavailable: {endpoint.problem}; repair that member, or correct ledger"
+                yield (
+                    f"etcd at {endpoint.address} is unavailable: {endpoint.problem}; "
+                    "repair that member, or correct ledger"
+                )
         if (fullest := self.fullest) and (fullest.used_percent or 0) >= QUOTA_WARNING_PERCENT:
             yield (
                 f"etcd at {fullest.address} uses {fullest.used_percent}% of its quota, and only standalone jobs start "

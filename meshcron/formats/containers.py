@@ -103,7 +103,8 @@ def why_not_found(name: str, machines: Iterable[MachineContainers]) -> str:
     failed = [listing for listing in machines if listing.error]
     if any(name in listing.names for listing in machines) or len(failed) in {0, len(machines)}:
         return why_not_one(name, machines)
-    return f"{why_not_one(name, (listing for listing in machines if not listing.error))}; cannot check {why_not_one(name, failed)}"
+    checked = (listing for listing in machines if not listing.error)
+    return f"{why_not_one(name, checked)}; cannot check {why_not_one(name, failed)}"
 
 
 def why_waiting(name: str, machines: Iterable[MachineContainers]) -> str:

@@ -101,9 +101,8 @@ class LastRuns:
             successes = (run for run in runs if summary(run).status == Status.SUCCESS)
             succeeded_us = max(map(_ended_us, next(successes, ())), default=0)
         ended_us = max(attrs.last_success_wall_us, attrs.last_error_wall_us)
-        if any(
-            _ended_us(execution) == ended_us for execution in executions
-        ):  # else the disk is a write behind the counters
+        # If none has ended then, the disk is a write behind the counters.
+        if any(_ended_us(execution) == ended_us for execution in executions):
             self._known.put(attrs.uid, _counters(attrs), (found, succeeded_us))
         return found, succeeded_us
 

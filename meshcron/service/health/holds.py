@@ -138,9 +138,8 @@ class Holds:
                 yield self._wait_for([execution.agent])
             elif is_late(execution, self._now_us) and not attrs.job.disabled:
                 behind.add(execution.node_id)
-                status: Word | None = (
-                    None if execution.agent in self._sleepers else "waiting"
-                )  # it may have just woken up
+                # A machine that sleeps may have just woken up.
+                status: Word | None = None if execution.agent in self._sleepers else "waiting"
                 yield Hold(status, f"{rounded(self._now_us - execution.scheduled_wall_us)} late on {execution.agent}")
         if stalled - self._asleep:
             yield Hold("waiting", f"{names(stalled - self._asleep)} went offline")

@@ -52,9 +52,8 @@ class JobRecords:
                 self._add(record)
         first_index = service.tables.complete_from(view.uid)
         async for execution in history_of(service, view.uid):
-            if (
-                execution.status.final and execution.index >= first_index
-            ):  # older ones were kept only because they failed
+            # Those before `first_index` were kept only because they failed.
+            if execution.status.final and execution.index >= first_index:
                 oldest, kept = execution, kept + 1
             if execution.reason.startswith(MERGED):  # only the counts of its runs are known
                 self._pruned_until(execution.until_wall_us)
