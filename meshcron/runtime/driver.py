@@ -262,7 +262,7 @@ class Driver:
         self.close()
 
         def any_start() -> bool:
-            return any(isinstance(one, effects.StartProcess) for one in self._held)
+            return any(isinstance(effect, effects.StartProcess) for effect in self._held)
 
         self._finishing = True
         until = self._loop.time() + FINISH_SECONDS

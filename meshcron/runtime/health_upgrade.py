@@ -40,7 +40,7 @@ async def _commit(service: Service) -> None:
     last_runs, found = LastRuns(service), list[tuple[int, Problem]]()
     async for attrs in paced(service.all_job_attributes()):
         problems = health_from_history(service, last_runs, attrs).problems
-        found += ((attrs.uid, replace(one, reason=one.reason[:REASON_CHARS_MAX])) for one in problems)
+        found += ((attrs.uid, replace(problem, reason=problem.reason[:REASON_CHARS_MAX])) for problem in problems)
     for at in range(0, len(found) + 1, PROBLEMS_PER_ENTRY):
         some = tuple(found[at : at + PROBLEMS_PER_ENTRY])
         await service.write(type(None), RecordProblems(some, is_last=len(some) < PROBLEMS_PER_ENTRY))

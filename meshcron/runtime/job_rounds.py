@@ -51,9 +51,11 @@ class JobRounds(ParentOrder):
         """
         rounds, span, found = self.rounds, self.rounds.at(logical_us), dict[str, dict[str, int]]()
         for parent, roots in self.roots.items():
-            for uid, one in roots.items():
-                earlier = None if one in rounds.slowest else one.latest_before(span.start, rounds.previous_us(span))
-                tick = earlier or one.next_after(span.start - 1)
+            for uid, schedule in roots.items():
+                earlier = (
+                    None if schedule in rounds.slowest else schedule.latest_before(span.start, rounds.previous_us(span))
+                )
+                tick = earlier or schedule.next_after(span.start - 1)
                 if not tick or tick >= span.stop:
                     return {}
                 found.setdefault(self._name(parent), {})[self._name(uid)] = tick
@@ -61,7 +63,7 @@ class JobRounds(ParentOrder):
 
     def missing(self, logical_us: int) -> list[str]:
         """Return the parents that have no unused result for that round."""
-        present = {one.parent for one in self.counting(self.join.runs or (), self.rounds.at(logical_us))}
+        present = {run.parent for run in self.counting(self.join.runs or (), self.rounds.at(logical_us))}
         return sorted({self._name(uid) for uid in self.roots.keys() - present} - set(self.join.parents))
 
     def describe(self) -> str:
@@ -82,9 +84,9 @@ class JobRounds(ParentOrder):
     def _example(self) -> list[tuple[datetime, str]]:
         """Return the time and name of each slow parent in the next whole round. That changes at most once a day."""
         at_us = self.rounds.at(self._wall_us - self._wall_us % DAY_US - 1).stop - 1
-        zones = {self._name(uid): wall_clock(one.timezone).zone for uid, one in self._schedules.items()}
+        zones = {self._name(uid): wall_clock(schedule.timezone).zone for uid, schedule in self._schedules.items()}
         for _ in range(SAMPLE_TICKS if self.rounds.slowest else 0):
-            at_us = max(one.next_after(at_us) or at_us for one in self.rounds.slowest)
+            at_us = max(schedule.next_after(at_us) or at_us for schedule in self.rounds.slowest)
             if times := self.times(at_us):
                 names = map(self._name, self.roots.keys() - self.frequent)
                 ticks = sorted(max((tick, name, root) for root, tick in times[name].items()) for name in names)

@@ -94,8 +94,8 @@ class Reload:
         on_tags(dict(config.tag))
         differ = (key.name for key in KEYS.values() if self._differs(config, key.attribute))
         need_a_start = [name for name in differ if name not in RELOADED]
-        settings = {name: one for name, one in self._config.settings.items() if name not in RELOADED}
-        settings |= {name: one for name, one in config.settings.items() if name in RELOADED}
+        settings = {name: setting for name, setting in self._config.settings.items() if name not in RELOADED}
+        settings |= {name: setting for name, setting in config.settings.items() if name in RELOADED}
         self._config = dataclasses.replace(applied, settings=settings)
         tags = ", ".join(f"{name}={value}" for name, value in sorted(config.tag.items()))
         more = {"need_a_restart": ", ".join(need_a_start)} if need_a_start else {}

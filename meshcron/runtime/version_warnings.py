@@ -12,19 +12,19 @@ def held_back(agent: Agent, now: Instant) -> str:
     shared, newest = agent.shared, agent.shared.settings.protocol_schema.unasked
     if agent.protocol >= newest or not agent.is_replica:  # only replicas store the members' versions
         return ""
-    members = sorted(agent.roster(), key=lambda one: one.name)
-    members = [one for one in members if not (one.leaving or shared.descriptions.is_refused(one.node_id))]
+    members = sorted(agent.roster(), key=lambda member: member.name)
+    members = [member for member in members if not (member.leaving or shared.descriptions.is_refused(member.node_id))]
     old = [
-        versions.Reported(one.name, protocol, agent.is_heard(one.node_id, now))
-        for one in members
+        versions.Reported(member.name, protocol, agent.is_heard(member.node_id, now))
+        for member in members
         # A member of unknown version may be about to send its first heartbeat.
-        if (protocol := shared.reported_protocol(one.node_id)) < newest
-        and (protocol or one.node_id in agent.ring.failed)
+        if (protocol := shared.reported_protocol(member.node_id)) < newest
+        and (protocol or member.node_id in agent.ring.failed)
     ]
     if old:
         return versions.held_back_warning(old)
     if not agent.state.jobs or now.boot_us - agent.ring.started_boot_us < shared.settings.timing.agreed_us:
         return ""
-    offline = (one for one in members if one.node_id in agent.ring.failed)
-    untried = [one.name for one in offline if shared.descriptions.tried_protocol(one.node_id) < newest]
+    offline = (member for member in members if member.node_id in agent.ring.failed)
+    untried = [member.name for member in offline if shared.descriptions.tried_protocol(member.node_id) < newest]
     return versions.untried_warning(untried) if untried else ""

@@ -31,7 +31,7 @@ def record_volume(data_dir: Path, node_id: str) -> None:
     """Record where a data directory is mounted, unless the record is on the same volume. Raises OSError."""
     file, before, mounts = record_file(), _records(), mount_types()
     point, key = _mount_point(data_dir, mounts), str(data_dir.absolute())
-    records = {name: one for name, one in before.items() if name != key}
+    records = {name: record for name, record in before.items() if name != key}
     if point not in {"/", _mount_point(file, mounts)}:
         records[key] = {"mount_point": point, "node_id": node_id}
     if records != before:
@@ -50,8 +50,10 @@ def missing_volume(data_dir: Path) -> str:
     known = _records().get(str(data_dir.absolute()))
     if known and not _is_mounted(known["mount_point"]) and not _holds(data_dir, known["node_id"]):
         return _describe(data_dir, known["mount_point"], f"delete {record_file()}")
-    listed = [] if has_identity else [one for one in _fstab() if _real(data_dir).is_relative_to(one)]
-    missing = next((one for one in listed if not _is_mounted(one)), "")
+    listed = (
+        [] if has_identity else [mount_point for mount_point in _fstab() if _real(data_dir).is_relative_to(mount_point)]
+    )
+    missing = next((mount_point for mount_point in listed if not _is_mounted(mount_point)), "")
     return missing and _describe(data_dir, missing, f"remove it from {FSTAB}")
 
 
@@ -80,7 +82,7 @@ def _records() -> dict[str, dict[str, str]]:
     """A missing or damaged file counts as empty."""
     with suppress(OSError, ValueError, AttributeError, KeyError, TypeError):
         found = json.loads(record_file().read_bytes()).items()
-        return {name: {key: str(one[key]) for key in ("mount_point", "node_id")} for name, one in found}
+        return {name: {key: str(record[key]) for key in ("mount_point", "node_id")} for name, record in found}
     return {}
 
 
@@ -95,7 +97,11 @@ def _fstab() -> dict[str, list[str]]:
     """The options of each mount point in fstab(5), except the root."""
     with suppress(OSError):
         lines = (line.split() for line in os.fsdecode(FSTAB.read_bytes()).split("\n"))
-        listed = {unescaped(one[1]): "".join(one[3:4]) for one in lines if len(one) > 1 and not one[0].startswith("#")}
+        listed = {
+            unescaped(fields[1]): "".join(fields[3:4])
+            for fields in lines
+            if len(fields) > 1 and not fields[0].startswith("#")
+        }
         return {str(_real(at)): text.split(",") for at, text in listed.items() if at.startswith("/") and at != "/"}
     return {}
 
@@ -109,7 +115,7 @@ def _is_mounted(point: str) -> bool:
 
 def _mount_point(path: Path, mounts: dict[str, str]) -> str:
     real = _real(path)
-    return next((str(one) for one in (real, *real.parents) if str(one) in mounts), "/")
+    return next((str(directory) for directory in (real, *real.parents) if str(directory) in mounts), "/")
 
 
 def _real(path: Path | str) -> Path:

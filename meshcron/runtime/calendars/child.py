@@ -31,7 +31,7 @@ def _convert_ics(text: str, first_year: int) -> Reply:
     if not days:
         raise InvalidRequest("text", f"has no event in {first_year} or later", "download or export a current calendar")
     last_year = _last_year_that_fits(days, first_year + 1)
-    kept = [one for one in days if one[0].year <= last_year]
+    kept = [day_range for day_range in days if day_range[0].year <= last_year]
     if len(kept) < len(days):
         warnings.append(f"the days after {last_year} do not fit and were left out. Set the calendar again before then")
     return Reply(days_body(kept), tuple(warnings))
@@ -40,8 +40,8 @@ def _convert_ics(text: str, first_year: int) -> Reply:
 def _last_year_that_fits(days: list[Days], at_least: int) -> int:
     """Return the last year up to which the days fit within BODY_BYTES_MAX, but no earlier than `at_least`."""
     by_year: dict[int, list[Days]] = {}
-    for one in days:
-        by_year.setdefault(one[0].year, []).append(one)
+    for day_range in days:
+        by_year.setdefault(day_range[0].year, []).append(day_range)
     size, fits = 0, max(at_least, min(by_year))
     for year in sorted(by_year):
         size += len(msgspec.json.encode(days_body(by_year[year])))

@@ -105,7 +105,9 @@ def _check(event: Event) -> None:
     for name, message in event.errors:
         if name in DATE_PROPERTIES:
             raise ValueError(f"{name} is invalid: {message}")
-        if not name and any(f"'{one}" in message.upper() for one in DATE_PROPERTIES):  # the message quotes the line
+        if not name and any(
+            f"'{property_name}" in message.upper() for property_name in DATE_PROPERTIES
+        ):  # the message quotes the line
             raise ValueError(message)
     for name in ("DTSTART", "DTEND", "DURATION"):
         if len(_all(event, name)) > 1:
@@ -130,7 +132,9 @@ def _repair(event: Event, warnings: dict[str, str]) -> None:
         event.pop("DURATION", None)
         warnings.setdefault("end", f"{_label(event)} ends before it starts, so only its first day counts")
     if "EXDATE" in event and not isinstance(start, datetime):
-        event["EXDATE"] = icalendar.vDDDLists([_date(one.dt) for line in _all(event, "EXDATE") for one in line.dts])
+        event["EXDATE"] = icalendar.vDDDLists(
+            [_date(excluded.dt) for line in _all(event, "EXDATE") for excluded in line.dts]
+        )
     for rule in _all(event, "RRULE"):
         if _lacks_month(rule):
             rule["BYMONTH"] = [start.month]
@@ -215,17 +219,19 @@ def _expand(series: list[Event], zone: str, first_year: int, warnings: dict[str,
     if zone and not _starts_at_utc_midnight(series[0]):
         calendar["X-WR-TIMEZONE"] = zone
     last_year = LAST_YEAR if any("RRULE" in event for event in series) else date.max.year - 2
-    for one in recurring_ical_events.of(calendar).between(date(first_year - 1, 12, 30), date(last_year + 1, 1, 1)):
-        if _is_cancelled(one):
+    for occurrence in recurring_ical_events.of(calendar).between(
+        date(first_year - 1, 12, 30), date(last_year + 1, 1, 1)
+    ):
+        if _is_cancelled(occurrence):
             continue
-        start, end = one["DTSTART"].dt, one["DTEND"].dt
+        start, end = occurrence["DTSTART"].dt, occurrence["DTEND"].dt
         first, last = _touched(start, end)
         if last.year < first_year:
             continue
         if _is_utc(start) and start.time() != time():
             guess = f"{_label(series[0])} has UTC times and was read as {first}. If that is wrong, {ADD_ZONE}"
             warnings.setdefault("zone", guess)
-        yield first, _real_last_day(one, last), _name(one) or _name(series[0])
+        yield first, _real_last_day(occurrence, last), _name(occurrence) or _name(series[0])
 
 
 def _touched(start: date, end: date) -> tuple[date, date]:
@@ -265,7 +271,7 @@ def _whole_days(length: timedelta) -> int:
 def _joined(days: set[Days]) -> list[Days]:
     """Merge adjacent days with the same name into ranges, so that daily and weekly events need less space."""
     joined: list[Days] = []
-    for first, last, name in sorted(days, key=lambda one: (one[2], one[0])):
+    for first, last, name in sorted(days, key=lambda day_range: (day_range[2], day_range[0])):
         if joined and joined[-1][2] == name and first - joined[-1][1] <= DAY:
             joined[-1] = (joined[-1][0], max(last, joined[-1][1]), name)
         else:

@@ -140,10 +140,10 @@ def by_name(containers: Iterable[Container]) -> dict[str, list[Container]]:
     """The containers that each value of a job's `container` refers to. A container's own name hides a service."""
     names: dict[str, list[Container]] = {}
     services: dict[str, list[Container]] = {}
-    for one in containers:
-        names.setdefault(one.name, []).append(one)
-        for service in filter(None, (one.service, one.full_service)):
-            services.setdefault(service, []).append(one)
+    for container in containers:
+        names.setdefault(container.name, []).append(container)
+        for service in filter(None, (container.service, container.full_service)):
+            services.setdefault(service, []).append(container)
     return services | names
 
 
@@ -154,7 +154,9 @@ def matching(containers: Iterable[Container], name: str) -> list[Container]:
 
 def names_of(listing: Listing) -> dict[str, list[str]]:
     """The value of `MachineContainers.names`."""
-    return {name: [one.name for one in theirs] for name, theirs in sorted(by_name(listing.containers).items())}
+    return {
+        name: [container.name for container in theirs] for name, theirs in sorted(by_name(listing.containers).items())
+    }
 
 
 def _list(engine: str) -> list[Container]:
@@ -168,15 +170,17 @@ def _list(engine: str) -> list[Container]:
         found = msgspec.json.decode(inspected.stdout, type=list[_Inspected])
     except msgspec.DecodeError as error:
         raise _failure(inspected) if inspected.returncode else _Failed(f"unexpected output: {error}") from None
-    return [_container(engine, one) for one in found if one.state.status == "running"]
+    return [_container(engine, container) for container in found if container.state.status == "running"]
 
 
-def _container(engine: str, one: _Inspected) -> Container:
-    name, config = one.name.removeprefix("/"), one.config
+def _container(engine: str, container: _Inspected) -> Container:
+    name, config = container.name.removeprefix("/"), container.config
     timezone = next((entry.removeprefix("TZ=") for entry in config.env or () if entry.startswith("TZ=")), "")
-    mounts = tuple(mount.source for mount in one.mounts or ())
-    labels, is_starting = config.labels or {}, _is_starting(one.state)
-    return Container(engine, one.id, name, one.state.pid, labels, config.image, timezone, mounts, is_starting)
+    mounts = tuple(mount.source for mount in container.mounts or ())
+    labels, is_starting = config.labels or {}, _is_starting(container.state)
+    return Container(
+        engine, container.id, name, container.state.pid, labels, config.image, timezone, mounts, is_starting
+    )
 
 
 def _is_starting(state: _State) -> bool:

@@ -45,9 +45,9 @@ class Reporter:
 
     async def diagnose(self) -> Diagnosis:
         """Probe all connections, then describe the current state. Blocked ports make this take several seconds."""
-        others = [one for one in self._agent.roster() if one.node_id != self._own]
+        others = [member for member in self._agent.roster() if member.node_id != self._own]
         results = await asyncio.gather(*map(self._both_directions, others))
-        probed = {one.node_id: result for one, result in zip(others, results, strict=True)}
+        probed = {member.node_id: result for member, result in zip(others, results, strict=True)}
         view, (machines, clocks_agree) = self._status.agent_view(), self._machines(probed)
         return Diagnosis(
             id=self._own,
@@ -58,7 +58,7 @@ class Reporter:
             warnings=self._status.warnings(),
             mdns=self._settings.mdns,
             mdns_interfaces=self._settings.mdns_interfaces,
-            join=tuple((one.host, one.port) for one in self._settings.join),
+            join=tuple((address.host, address.port) for address in self._settings.join),
             clocks_agree=clocks_agree,
             machines=machines,
             ledger=view.ledger,
@@ -79,34 +79,34 @@ class Reporter:
     def _machines(self, probed: dict[str, tuple[Results, Results]]) -> tuple[tuple[MachineReport, ...], bool]:
         """Return a report on each member, and whether the voters' clocks agree."""
         agent, views, now = self._agent, self._status.member_views(), self._now()
-        ahead_us = {one.node_id: one.clock_skew_ms * 1000 for one in views if agent.is_heard(one.node_id, now)}
-        voters = [one.node_id for one in views if one.voter]
-        voters_us = [ahead_us[one] for one in voters if one in ahead_us]
+        ahead_us = {view.node_id: view.clock_skew_ms * 1000 for view in views if agent.is_heard(view.node_id, now)}
+        voters = [view.node_id for view in views if view.voter]
+        voters_us = [ahead_us[node_id] for node_id in voters if node_id in ahead_us]
         median_us = agreed_wall_us(voters_us, len(voters))
-        errors_us = {} if median_us is None else {one: ahead - median_us for one, ahead in ahead_us.items()}
-        wrong_ms = {one: error // 1000 for one, error in errors_us.items() if abs(error) > AGREE_US}
-        addresses = {one.node_id: self._mesh.hosts(one) for one in agent.roster()}
+        errors_us = {} if median_us is None else {node_id: ahead - median_us for node_id, ahead in ahead_us.items()}
+        wrong_ms = {node_id: error // 1000 for node_id, error in errors_us.items() if abs(error) > AGREE_US}
+        addresses = {member.node_id: self._mesh.hosts(member) for member in agent.roster()}
         machines = tuple(
             MachineReport(
-                id=one.node_id,
-                name=one.name,
-                own=one.node_id == self._own,
-                online=one.status != FAILED,
-                sometimes_offline=is_sometimes_offline((agent.shared.descriptions.of(one.node_id) or one).facts),
-                voter=one.voter,
-                can_vote=one.can_vote,
-                leader=one.leader,
-                version=one.version,
-                protocol=one.protocol,
-                refused=one.is_refused,
-                closed=one.node_id in agent.ring.closed and not one.voter,
-                addresses=addresses[one.node_id],
-                clock_ahead_ms=one.clock_skew_ms if one.node_id in ahead_us else None,
-                clock_error_ms=wrong_ms.get(one.node_id, 0),
-                outbound=probed.get(one.node_id, ((), ()))[0],
-                inbound=probed.get(one.node_id, ((), ()))[1],
+                id=view.node_id,
+                name=view.name,
+                own=view.node_id == self._own,
+                online=view.status != FAILED,
+                sometimes_offline=is_sometimes_offline((agent.shared.descriptions.of(view.node_id) or view).facts),
+                voter=view.voter,
+                can_vote=view.can_vote,
+                leader=view.leader,
+                version=view.version,
+                protocol=view.protocol,
+                refused=view.is_refused,
+                closed=view.node_id in agent.ring.closed and not view.voter,
+                addresses=addresses[view.node_id],
+                clock_ahead_ms=view.clock_skew_ms if view.node_id in ahead_us else None,
+                clock_error_ms=wrong_ms.get(view.node_id, 0),
+                outbound=probed.get(view.node_id, ((), ()))[0],
+                inbound=probed.get(view.node_id, ((), ()))[1],
             )
-            for one in views
+            for view in views
         )
         return machines, max(voters_us, default=0) - min(voters_us, default=0) <= AGREE_US or median_us is not None
 

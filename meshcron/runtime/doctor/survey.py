@@ -66,13 +66,16 @@ def survey(
     """
     configure_logs("error", "text")  # the findings already cover the warnings
     own = [
-        at for one in (report.machines if report else ()) if one.own for at in clones.own_gates(data_dir, one.addresses)
+        at
+        for machine in (report.machines if report else ())
+        if machine.own
+        for at in clones.own_gates(data_dir, machine.addresses)
     ]
     found = asyncio.run(_survey(key, report.id if report else "", own, join, interfaces))
     # All machines may share one `join` list. That our own agent accepts our key proves nothing.
     own_joins = clones.own_gates(data_dir, [host for host, _ in join]) if report else []
     itself = {Neighbor("", (host,), port, "open") for host, port in own_joins}
-    return replace(found, neighbors=tuple(one for one in found.neighbors if one not in itself))
+    return replace(found, neighbors=tuple(neighbor for neighbor in found.neighbors if neighbor not in itself))
 
 
 async def _survey(
@@ -94,7 +97,7 @@ async def _survey(
     )
     return Survey(
         neighbors=tuple(Neighbor(*gate, state) for gate, state in zip(gates, states, strict=True)),
-        strangers=tuple(one for one in strangers if one not in addresses),
+        strangers=tuple(stranger for stranger in strangers if stranger not in addresses),
         hears_itself=any(node_id == own_id for node_id, _ in announced),
         has_interface=bool(addresses),
         clone_warning=f"{clones.describe(cloned)}. Try: {clones.REMEDY}" if cloned else "",
@@ -137,7 +140,9 @@ def port_conflicts(config: Config) -> Iterator[PortConflict]:
     """Try to bind each of the agent's ports, and yield the failures. The agent must be stopped."""
     ports = {"gate_port": config.gate_port, "mesh_port": config.mesh_port, "pub_port": config.pub_port}
     places = {name: (config.bind, port) for name, port in ports.items()}
-    for name, (host, port) in (places | {name: (one.host, one.port) for name, one in config.listeners.items()}).items():
+    for name, (host, port) in (
+        places | {name: (address.host, address.port) for name, address in config.listeners.items()}
+    ).items():
         try:
             _bind("0.0.0.0" if host == "::" else host, port)
         except OSError as error:
@@ -155,9 +160,14 @@ def _bind(host: str, port: int) -> None:
 
 def _listener(port: int) -> str:
     with suppress(psutil.Error, OSError):
-        for one in psutil.net_connections("tcp"):
-            if one.status == psutil.CONN_LISTEN and one.laddr and one.laddr.port == port and one.pid:
-                return f"{psutil.Process(one.pid).name()} (pid {one.pid})"
+        for connection in psutil.net_connections("tcp"):
+            if (
+                connection.status == psutil.CONN_LISTEN
+                and connection.laddr
+                and connection.laddr.port == port
+                and connection.pid
+            ):
+                return f"{psutil.Process(connection.pid).name()} (pid {connection.pid})"
     return "another process"
 
 
@@ -165,5 +175,5 @@ def disk_warning(data_dir: Path) -> str:
     """Return the disk space warning for a data directory, which need not exist yet, or "" if there is enough space."""
     directory = data_dir.absolute()
     with suppress(OSError):
-        directory = next(one for one in (directory, *directory.parents) if one.exists())
+        directory = next(path for path in (directory, *directory.parents) if path.exists())
     return DataDisk(directory).warning()

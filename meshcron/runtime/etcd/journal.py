@@ -285,7 +285,9 @@ class Journal:
             outcome = self.gateway.call("kv/txn", request, Outcome, self._seconds)
         except LeaseNotFound:
             raise Superseded from None
-        if len(outcome.ranges()) != sum("request_range" in one for one in (then if outcome.succeeded else otherwise)):
+        if len(outcome.ranges()) != sum(
+            "request_range" in operation for operation in (then if outcome.succeeded else otherwise)
+        ):
             raise Unavailable(f"{self.gateway.settings.url} sent an incomplete response; check that ledger names etcd")
         return outcome
 

@@ -58,7 +58,7 @@ class Outcome(Struct):
 
     def ranges(self) -> list[list[KeyValue]]:
         """The keys that each `get` of the transaction has found."""
-        return [one.response_range.kvs for one in self.responses if one.response_range is not None]
+        return [response.response_range.kvs for response in self.responses if response.response_range is not None]
 
 
 class Keys:

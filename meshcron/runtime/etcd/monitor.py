@@ -107,13 +107,13 @@ class Monitor:
 def _health(url: EtcdUrl, members: Sequence[MemberHealth], error: EtcdError | None) -> EtcdHealth:
     endpoints = tuple(
         EtcdEndpoint(
-            address=one.endpoint,
-            problem=one.problem.partition("; ")[0],
-            version=one.version,
-            size_bytes=one.size_bytes,
-            quota_bytes=one.quota_bytes,
+            address=member.endpoint,
+            problem=member.problem.partition("; ")[0],
+            version=member.version,
+            size_bytes=member.size_bytes,
+            quota_bytes=member.quota_bytes,
         )
-        for one in members
+        for member in members
     )
     problem = str(error) if error else ""
     return EtcdHealth(

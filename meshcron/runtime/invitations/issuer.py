@@ -103,7 +103,7 @@ class Issuer:
         return seal_for(raw_key(request.public_key), self._key().text)
 
     def _gates_of_leader(self) -> tuple[tuple[str, int], ...]:
-        leader = next((one for one in self._agent.roster() if one.node_id == self._agent.leader), None)
+        leader = next((member for member in self._agent.roster() if member.node_id == self._agent.leader), None)
         if leader is None or leader.endpoint is None:
             return ()
         return tuple((host, leader.endpoint.gate_port) for host in hosts_of(leader))

@@ -153,18 +153,18 @@ def _was_removed(data_dir: Path, loaded: Loaded, identity: Identity, key: Cluste
         return True  # they have already reported it
     ours = replace(held(loaded, identity.node_id), cluster=loaded.meta.get("cluster", loaded.mark.cluster))
     responses = asyncio.run(Inquiry(ours, identity.public_key, 0, key).ask(code.gates, None))
-    if welcomes := [one for one in responses if isinstance(one, Welcome)]:
+    if welcomes := [response for response in responses if isinstance(response, Welcome)]:
         _refuse_clone(identity.node_id, key, code, welcomes)
         return False  # a machine that lags may never have heard of it
-    return any(isinstance(one, Refused) and one.why == REMOVED for one in responses)
+    return any(isinstance(response, Refused) and response.why == REMOVED for response in responses)
 
 
 def _refuse_clone(node_id: str, key: ClusterKey, code: InvitationCode, welcomes: list[Welcome]) -> None:
     """Raise StartRefused if an agent responds with `node_id`. It is another one, because ours is stopped."""
-    entries = [member for one in welcomes for member in one.members if member.node_id == node_id]
-    places = [(host, one.endpoint.gate_port) for one in entries if one.endpoint for host in hosts_of(one)]
+    entries = [member for welcome in welcomes for member in welcome.members if member.node_id == node_id]
+    places = [(host, member.endpoint.gate_port) for member in entries if member.endpoint for host in hosts_of(member)]
     agents = asyncio.run(old_cluster.identify(key, [*code.gates, *places], None))
-    if found := [at for at, one in agents.items() if one.profile.node_id == node_id]:
+    if found := [at for at, response in agents.items() if response.profile.node_id == node_id]:
         raise StartRefused(f"{clones.describe(found)}; {clones.REMEDY}")
 
 

@@ -50,7 +50,7 @@ class CheckedResolver(Resolver):
     def initialize(self, listed: Collection[str]) -> None:
         """Set up the resolver. Addresses in the `listed` networks are allowed even if they would otherwise be
         dropped."""
-        self._listed = [ip_network(each) for each in listed]
+        self._listed = [ip_network(network) for network in listed]
 
     async def resolve(
         self, host: str, port: int, family: socket.AddressFamily = socket.AF_UNSPEC

@@ -83,7 +83,9 @@ class Mailer:
     async def send(self, receiver: Receiver, draft: Draft) -> None:
         """Send a message as mail, and return when it is accepted for every recipient. Raises Undelivered."""
         message, now_us = draft.message, self._wall_clock_us()
-        recent = [(id_, one) for id_, one in self._unfinished.items() if now_us < one.wall_us + UNFINISHED_US]
+        recent = [
+            (id_, progress) for id_, progress in self._unfinished.items() if now_us < progress.wall_us + UNFINISHED_US
+        ]
         self._unfinished = dict(recent[-UNFINISHED_MAX:])
         progress = self._unfinished.get(message.id) or _Progress(draft, now_us)
         progress.draft = draft
@@ -120,8 +122,8 @@ class Mailer:
         done = {*progress.accepted, *progress.rejected}
 
         pending, refusals, server_name = await _in_thread(lambda: self._hand_over(receiver, progress, done))
-        progress.accepted.update(one for one in pending if one not in refusals)
-        progress.rejected |= {one: reply for one, reply in refusals.items() if is_permanent_smtp(reply[0])}
+        progress.accepted.update(address for address in pending if address not in refusals)
+        progress.rejected |= {address: reply for address, reply in refusals.items() if is_permanent_smtp(reply[0])}
         is_deferred = bool(refusals.keys() - progress.rejected.keys())
         if is_deferred and progress.accepted and message.notices[0].event != "test":
             self._unfinished[message.id] = progress
@@ -138,11 +140,11 @@ class Mailer:
         message, server = progress.draft.message, mail_server(receiver.server)
         try:
             given = recipients(message.to or receiver.to)
-            qualified = [with_domain(one, is_local_server=smtp.is_local(server)) for one in given]
+            qualified = [with_domain(recipient, is_local_server=smtp.is_local(server)) for recipient in given]
             mail = _written(receiver, progress, qualified, self._agent)
         except (InvalidRequest, MessageError, ValueError) as error:
             raise Undelivered(f"the mail has an invalid address: {error}", is_final=True) from None
-        pending = [one.address for one in qualified if one.address not in done]
+        pending = [recipient.address for recipient in qualified if recipient.address not in done]
         try:
             refusals = smtp.hand_over(mail, pending, receiver) if pending else {}
             return _Submission(pending, refusals, smtp.place(server))
@@ -168,7 +170,9 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
     message, rendered, user = progress.draft.message, progress.draft.render(), mail_server(receiver.server).user
     known = receiver.sender or (user if "@" in user else "")
     mail = EmailMessage()
-    mail["From"] = header_address("meshcron", known or default_sender(user, [one.address for one in to], agent))
+    mail["From"] = header_address(
+        "meshcron", known or default_sender(user, [recipient.address for recipient in to], agent)
+    )
     mail["To"] = [header_address(recipient.name, recipient.address) for recipient in to]
     mail["Subject"] = rendered.title
     mail["Date"] = format_datetime(moment_of(progress.wall_us // SECOND_US))
@@ -212,7 +216,7 @@ def machine_domain() -> str:
 
 def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
     """Choose the From address for a receiver that configures none. `user` is the SMTP login. May block on DNS."""
-    parts = [one.rpartition("@") for one in recipients]
+    parts = [recipient.rpartition("@") for recipient in recipients]
     qualified = [(name, domain) for name, _, domain in parts if name and _QUALIFIED.fullmatch(domain)]
     for name, domain in qualified:
         if name == user:

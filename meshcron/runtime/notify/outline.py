@@ -34,7 +34,9 @@ class _Item(NamedTuple):
 def outlined(message: Message, page: str, timezone: str, bytes_max: int) -> RenderedMessage:
     """Format a message within `bytes_max`. It gets an outline if it has a group, or if its details do not fit."""
     formatter, notices = Formatter(lambda: page), message.notices
-    groups, rest = grouped(notices, lambda one: one.job, lambda one: None if one.backfill_wall_us else _cause(one))
+    groups, rest = grouped(
+        notices, lambda notice: notice.job, lambda notice: None if notice.backfill_wall_us else _cause(notice)
+    )
     items = list(_items(notices, groups, rest, formatter))
     start = f"{next(_outlines(items))}\nDetails:\n\n" if groups else ""
     whole = formatter.render(message, timezone, bytes_max - size(start))
@@ -58,32 +60,34 @@ def _items(
 ) -> Iterator[_Item]:
     """Yield the errors first and the recoveries last. So a success that a problem has followed is marked."""
     yield from (_group_item(group, formatter) for group in groups)
-    last, outdated = {one.job: one for one in notices}, text.outdated_successes(notices)
-    recovered = tuple(one for one in rest if one.event == "recovery" and last[one.job] is one)
+    last, outdated = {notice.job: notice for notice in notices}, text.outdated_successes(notices)
+    recovered = tuple(notice for notice in rest if notice.event == "recovery" and last[notice.job] is notice)
     recovered = recovered if len(recovered) >= JOBS_MIN else ()
-    for one in sorted(text.failures_first(rest), key=lambda one: not _cause(one)):
-        if one.event == "failure":
-            cause, reason = _cause(one), text.reason_words(one)
+    for notice in sorted(text.failures_first(rest), key=lambda notice: not _cause(notice)):
+        if notice.event == "failure":
+            cause, reason = _cause(notice), text.reason_words(notice)
             error, detail = (cause.error, "") if cause else ("", reason and f"Reason: {reason}")
-            yield _Item(text.headline(one), error, detail, formatter.read_more(one))
-        elif one.status == OVERDUE:
-            yield _Item(text.headline(one), link=text.ACKNOWLEDGE + one.job)
-        elif one.status == SUSPENDED:
-            yield _Item(text.headline(one), detail=f"Reason: {one_line(one.reason)}", link=formatter.read_more(one))
-        elif one not in recovered:
-            yield _Item(text.headline(one) + (text.OUTDATED if one in outdated else ""))
+            yield _Item(text.headline(notice), error, detail, formatter.read_more(notice))
+        elif notice.status == OVERDUE:
+            yield _Item(text.headline(notice), link=text.ACKNOWLEDGE + notice.job)
+        elif notice.status == SUSPENDED:
+            yield _Item(
+                text.headline(notice), detail=f"Reason: {one_line(notice.reason)}", link=formatter.read_more(notice)
+            )
+        elif notice not in recovered:
+            yield _Item(text.headline(notice) + (text.OUTDATED if notice in outdated else ""))
     if recovered:
-        yield _Item(text.title(recovered), detail=f"Jobs: {', '.join(sorted(one.job for one in recovered))}")
+        yield _Item(text.title(recovered), detail=f"Jobs: {', '.join(sorted(notice.job for notice in recovered))}")
 
 
 def _group_item(group: Group[Notice], formatter: Formatter) -> _Item:
     headline, machines = group.cause.headline(len(group.jobs)), ""
-    names = sorted({one_line(one.agent) for one in group.items if one.agent})
+    names = sorted({one_line(notice.agent) for notice in group.items if notice.agent})
     if len(names) > HEADLINE_MACHINES_MAX:
         headline, machines = f"{headline} on {len(names)} machines", f"Machines: {', '.join(names)}"
     elif names:
         headline += f" on {', '.join(names)}"
-    if paused := {one.job for one in group.items if one.paused_after}:
+    if paused := {notice.job for notice in group.items if notice.paused_after}:
         headline += f" ({len(paused)} paused)"
     jobs = f"Jobs: {', '.join(group.jobs)}"
     return _Item(headline, group.cause.error, jobs, formatter.read_more(group.items[-1]), machines)
@@ -92,8 +96,8 @@ def _group_item(group: Group[Notice], formatter: Formatter) -> _Item:
 def _outlines(items: list[_Item]) -> Iterator[str]:
     """Yield ever shorter outlines. The last has only the headlines, and the first two errors."""
     for limit in LINE_BYTES:
-        yield "\n".join(one.lines(LINE_BYTES[0], limit, has_link=True) for one in items)
+        yield "\n".join(item.lines(LINE_BYTES[0], limit, has_link=True) for item in items)
     for limit in LINE_BYTES:
-        yield "".join(one.lines(limit, limit) for one in items)
+        yield "".join(item.lines(limit, limit) for item in items)
     for last in range(max(1, len(items) - 1), 0, -1):
-        yield "".join(one.lines(LINE_BYTES[-1] if at <= last else 0) for at, one in enumerate(items))
+        yield "".join(item.lines(LINE_BYTES[-1] if at <= last else 0) for at, item in enumerate(items))

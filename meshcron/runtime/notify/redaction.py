@@ -55,12 +55,12 @@ def url_secrets(url: str) -> Iterator[str]:
 def quoted(response: str, secrets: Iterable[str]) -> str:
     """Return the start of a response as one line, with the secrets redacted in any common encoding."""
     text = _decoded(response[:RESPONSE_BYTES])
-    known = {plain for one in secrets if len(plain := _decoded(one).lower()) >= SECRET_CHARS_MIN}
+    known = {plain for secret in secrets if len(plain := _decoded(secret).lower()) >= SECRET_CHARS_MIN}
     for secret in sorted(known, key=len, reverse=True):
         is_word = len(secret) < TOKEN_CHARS_MIN
         pattern = rf"(?<![a-z0-9]){re.escape(secret)}(?![a-z0-9])" if is_word else re.escape(secret)
         text = re.sub(pattern, HIDDEN, text, flags=re.IGNORECASE)
-    text = _WORD.sub(lambda word: HIDDEN if any(word[0].lower() in one for one in known) else word[0], text)
+    text = _WORD.sub(lambda word: HIDDEN if any(word[0].lower() in secret for secret in known) else word[0], text)
     return one_line(text)[:QUOTE_CHARS]
 
 

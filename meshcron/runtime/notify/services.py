@@ -145,7 +145,9 @@ def service_of(receiver: Receiver) -> Service | None:
     if receiver.format:
         return SERVICES.get(receiver.format)
     url = urlsplit(receiver.to)
-    by_url = [one for one in SERVICES.values() if _has_url(one, url)]
+    by_url = [service for service in SERVICES.values() if _has_url(service, url)]
     body = json.loads(receiver.template or "{}")
-    by_key = [one for one in SERVICES.values() if one.key and isinstance(body, dict) and one.key in body]
+    by_key = [
+        service for service in SERVICES.values() if service.key and isinstance(body, dict) and service.key in body
+    ]
     return next(iter(by_url + by_key), None)

@@ -60,8 +60,8 @@ class Inventory:
 
     async def of_all(self, seconds: float) -> list[MachineContainers]:
         """The containers of each member, sorted by its name. Each has `seconds` to respond."""
-        members = sorted(self._agent.roster(), key=lambda one: one.name)
-        return await asyncio.gather(*(self._of(one.node_id, seconds) for one in members))
+        members = sorted(self._agent.roster(), key=lambda member: member.name)
+        return await asyncio.gather(*(self._of(member.node_id, seconds) for member in members))
 
     async def answer(self, sender: str, _call: Call) -> RpcResponse:
         """Respond to another agent. Only a member that may become the leader can ask."""
@@ -80,7 +80,7 @@ class Inventory:
     def _named(self, node_id: str, found: MachineContainers) -> MachineContainers:
         """Add the name of the machine to its listing, and make the texts printable."""
         member = self._agent.known.member(node_id)
-        names = {name: [_text(one) for one in theirs] for name, theirs in found.names.items()}
+        names = {name: [_text(container_name) for container_name in theirs] for name, theirs in found.names.items()}
         unstoppable = {_text(name): _text(why) for name, why in found.unstoppable.items()}
         starting = frozenset(map(_text, found.starting))
         return MachineContainers(
@@ -112,11 +112,13 @@ class Inventory:
 def _list() -> MachineContainers:
     """List the containers of this machine. It blocks."""
     listing = engine.running()
-    unstoppable = {one.name: why for one in listing.containers if (why := why_unreachable(one))}
-    starting = frozenset(one.name for one in listing.containers if one.is_starting)
-    files = {one.full_service: one.compose_file for one in listing.containers if one.full_service}
-    stoppable = (one for one in listing.containers if one.name not in unstoppable)
-    without_init = frozenset(one.name for one in stoppable if engine.has_postgres_as_init(one))
+    unstoppable = {container.name: why for container in listing.containers if (why := why_unreachable(container))}
+    starting = frozenset(container.name for container in listing.containers if container.is_starting)
+    files = {
+        container.full_service: container.compose_file for container in listing.containers if container.full_service
+    }
+    stoppable = (container for container in listing.containers if container.name not in unstoppable)
+    without_init = frozenset(container.name for container in stoppable if engine.has_postgres_as_init(container))
     errors = ", ".join(listing.errors)
     return MachineContainers("", engine.names_of(listing), errors, unstoppable, starting, files, without_init)
 

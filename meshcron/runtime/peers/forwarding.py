@@ -94,10 +94,10 @@ def _fields_in_use(uri: str, body: bytes) -> set[str]:
         return set()
     if uri.startswith("/v1/apply") and isinstance(given, dict):
         given = given.get("jobs")
-    objects = [one for one in (given if isinstance(given, list) else [given]) if isinstance(one, dict)]
+    objects = [job for job in (given if isinstance(given, list) else [given]) if isinstance(job, dict)]
     # Every version supports the executor `shell`.
-    used = {name for one in objects for name, value in one.items() if value and (name, value) != ("executor", "shell")}
-    if any(one.get("executor") == MONITOR for one in objects):
+    used = {name for job in objects for name, value in job.items() if value and (name, value) != ("executor", "shell")}
+    if any(job.get("executor") == MONITOR for job in objects):
         used.add("grace")  # every monitor has a grace time, even if the request leaves it at its default
     return used
 

@@ -150,7 +150,7 @@ class KeyRotation:
 
     def needs_leader(self) -> bool:
         """Whether `machines` would miss an online member that only the leader reaches. KEY calls are never relayed."""
-        return any(self._calls.needs_relay(one.node_id) for one in self._agent.roster())
+        return any(self._calls.needs_relay(member.node_id) for member in self._agent.roster())
 
     async def machines(self) -> list[MachineKey]:
         """Ask every online member which key it uses."""
@@ -226,7 +226,9 @@ class KeyRotation:
     async def _check_all_have_own_key(self) -> None:
         """An agent exits once its key no longer decrypts the data in etcd."""
         ours = self._files.found.key.fingerprint
-        if names := ", ".join(one.name for one in await self.machines() if one.key and one.key.fingerprint != ours):
+        if names := ", ".join(
+            machine.name for machine in await self.machines() if machine.key and machine.key.fingerprint != ours
+        ):
             why = f"the cluster key of {names} is not {ours}"
             raise Conflict("key", why, "give every machine the new key and restart its agent; nothing was changed")
 
@@ -240,15 +242,15 @@ class KeyRotation:
         self._check_no_removal()
 
     def _check_no_removal(self) -> None:
-        if names := ", ".join(sorted(one.name for one in self._agent.state.members.values() if one.leaving)):
+        if names := ", ".join(sorted(member.name for member in self._agent.state.members.values() if member.leaving)):
             why = f"the removal of {names} is not complete, so it could still receive the new key"
             raise Conflict("members", why, 'wait until "meshcron members" no longer lists it; nothing was changed')
 
     def _next_rotation(self, old: ClusterKey, new: ClusterKey) -> Rotation:
         retired = self._rotation.retired | {old.fingerprint: Vault(old.derive(LABEL)).name}
-        members = [one for one in self._agent.state.members.values() if one.can_vote]
-        members.sort(key=lambda one: not one.voter)
-        sealed = {one.node_id: _sealed_for(one, new) for one in members[:SEALED_MAX]}
+        members = [member for member in self._agent.state.members.values() if member.can_vote]
+        members.sort(key=lambda member: not member.voter)
+        sealed = {member.node_id: _sealed_for(member, new) for member in members[:SEALED_MAX]}
         return Rotation(new.fingerprint, dict(list(retired.items())[-RETIRED_MAX:]), sealed)
 
     # On the leader

@@ -45,7 +45,7 @@ class OwnAddresses:
     @property
     def announced(self) -> list[str]:
         """The addresses to announce by mDNS. They also select the interfaces that mDNS uses."""
-        return list(dict.fromkeys(one.host for one in self._found))
+        return list(dict.fromkeys(address.host for address in self._found))
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -79,7 +79,7 @@ class OwnAddresses:
             self._stale = True
             return
         self._stale = False
-        self._found = [one for one in found if not (self._ipv4_only and ":" in one.host)] or self._found
+        self._found = [address for address in found if not (self._ipv4_only and ":" in address.host)] or self._found
 
     def close(self) -> None:
         """Close the netlink socket."""

@@ -40,7 +40,7 @@ class ReceiverTests:
 
     async def __call__(self, message: Message, receiver: Receiver) -> list[ReceiverTestResult]:
         """Have every voter send the message, each with its own message ID, and return the results."""
-        voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
+        voters = sorted((member for member in self._agent.roster() if member.voter), key=lambda member: member.name)
         return list(await asyncio.gather(*(self._test_at(voter, message, receiver) for voter in voters)))
 
     async def answer(self, sender: str, call: Call) -> RpcResponse:
@@ -86,6 +86,9 @@ class ReceiverTests:
 
     async def clear_error(self, receiver: str, to: str = "") -> None:
         """End the warnings about an abandoned message. The next real notification may be months away."""
-        if any(one.error and (one.receiver, one.to) == (receiver, to) for one in self._agent.state.deliveries()):
+        if any(
+            delivery.error and (delivery.receiver, delivery.to) == (receiver, to)
+            for delivery in self._agent.state.deliveries()
+        ):
             with suppress(MeshcronError):  # the delivery has succeeded anyway
                 await self._service.write(type(None), ClearDeliveryError(receiver, to))

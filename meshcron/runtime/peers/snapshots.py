@@ -89,8 +89,8 @@ class Snapshots:
 
     def close(self) -> None:
         """Close the snapshots that are being sent."""
-        for one in self._sending.values():
-            one.snapshot.close()
+        for transfer in self._sending.values():
+            transfer.snapshot.close()
         self._sending.clear()
 
     # Sending
@@ -119,20 +119,20 @@ class Snapshots:
         A repeated request for the current chunk is ignored, because that chunk is in transit. If it were sent again,
         the receiver would respond to both copies, and every later chunk would be sent twice.
         """
-        one = self._sending.get(sender)
-        if one is None or message.index != one.index:
+        transfer = self._sending.get(sender)
+        if transfer is None or message.index != transfer.index:
             return
-        ahead = message.number - one.current.number
+        ahead = message.number - transfer.current.number
         if ahead in (0, 1):
-            one.asked_at = self._now()
+            transfer.asked_at = self._now()
         if ahead != 1:
             return
-        if one.current.last:
+        if transfer.current.last:
             self._end(sender)
             self._handle(SnapshotSent(sender, arrived=True))
             return
         try:
-            one.current = next(one.chunks)
+            transfer.current = next(transfer.chunks)
         except (*READ_ERRORS, OSError):
             log.exception("a snapshot cannot be read to its end")
             self._end(sender)
@@ -150,8 +150,8 @@ class Snapshots:
         failed, self._failed = self._failed, set()
         for to in sorted(failed):
             self._handle(SnapshotSent(to, arrived=False))
-        for to, one in list(self._sending.items()):
-            waited = self._now() - one.asked_at
+        for to, transfer in list(self._sending.items()):
+            waited = self._now() - transfer.asked_at
             if waited > STALLED_SECONDS:
                 self._end(to)
                 self._handle(SnapshotSent(to, arrived=False))
@@ -162,15 +162,15 @@ class Snapshots:
         if self._is_old(self._whole):
             self._whole = None
 
-    def _is_old(self, one: Arriving | None) -> bool:
-        return one is not None and self._now() - one.heard_at > ABANDONED_SECONDS
+    def _is_old(self, arriving: Arriving | None) -> bool:
+        return arriving is not None and self._now() - arriving.heard_at > ABANDONED_SECONDS
 
     def _send_chunk(self, to: str) -> None:
-        one = self._sending[to]
-        chunk = one.current
+        transfer = self._sending[to]
+        chunk = transfer.current
         message = SnapshotChunk(
-            term=one.term,
-            index=one.index,
+            term=transfer.term,
+            index=transfer.index,
             number=chunk.number,
             table=chunk.table,
             sha256=chunk.sha256,
@@ -180,8 +180,8 @@ class Snapshots:
         self._send(to, message)
 
     def _end(self, to: str) -> None:
-        if one := self._sending.pop(to, None):
-            one.snapshot.close()
+        if transfer := self._sending.pop(to, None):
+            transfer.snapshot.close()
 
     # Receiving
 

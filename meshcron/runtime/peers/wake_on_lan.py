@@ -55,7 +55,7 @@ class WakeOnLan:
         A machine without any link keeps its last value, because it may be about to sleep.
         """
         try:
-            text = interfaces_text(one for link in self._links() for one in link.interfaces)
+            text = interfaces_text(interface for link in self._links() for interface in link.interfaces)
         except OSError:  # out of file descriptors, or an interface has just disappeared
             return False
         if text and text != self._reported:
@@ -86,7 +86,7 @@ class WakeOnLan:
             log.warning("cannot send a Wake-on-LAN packet", machine=request.name, why=str(error))
             return
         for mac, network in interfaces_of(request.interfaces):
-            for link in (one for one in links if one.address.network.overlaps(network)):
+            for link in (link for link in links if link.address.network.overlaps(network)):
                 details = {"machine": request.name, "mac": mac, "source": str(link.address)}
                 try:
                     broadcast(mac, link)

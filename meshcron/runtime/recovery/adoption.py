@@ -37,7 +37,7 @@ async def gates_of_led_cluster(
             responses = await _ask_members(ours, key, at, member)
             if isinstance(responses.get(at), Refused) and member.profile.protocol > PROTOCOL_SCHEMA.protocol:
                 return (at,)  # a leader has raised the protocol beyond what this copy can have seen
-            if gates := tuple(place for place, one in responses.items() if reports_leader(ours, one)):
+            if gates := tuple(place for place, response in responses.items() if reports_leader(ours, response)):
                 return gates
             asked.update(responses)
     return ()

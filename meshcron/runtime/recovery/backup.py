@@ -31,10 +31,10 @@ async def stream(
     compresses and encrypts one chunk at a time, so the event loop is not blocked.
     """
     gates = {
-        (host, one.endpoint.gate_port)
-        for one in agent.roster()
-        if one.can_vote and one.endpoint is not None
-        for host in hosts_of(one)
+        (host, member.endpoint.gate_port)
+        for member in agent.roster()
+        if member.can_vote and member.endpoint is not None
+        for host in hosts_of(member)
     }
     snapshot = Snapshot(database)
     parts = _file(snapshot, key, name, tuple(sorted(gates)), wall_clock_us())

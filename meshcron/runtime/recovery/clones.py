@@ -45,7 +45,9 @@ def own_gates(data_dir: Path, hosts: Iterable[str]) -> list[HostPort]:
 async def find(key: ClusterKey, node_id: str, own: list[HostPort], places: Iterable[HostPort]) -> list[HostPort]:
     """Return those of `places` at which an agent with `node_id` responds that is not the agent at `own`."""
     responses = await identify(key, [*own, *places], None) if own else {}
-    return foreign({at: one.profile for at, one in responses.items() if one.profile.node_id == node_id}, own)
+    return foreign(
+        {at: response.profile for at, response in responses.items() if response.profile.node_id == node_id}, own
+    )
 
 
 def foreign(profiles: Mapping[HostPort, Profile], own: list[HostPort]) -> list[HostPort]:
@@ -54,6 +56,6 @@ def foreign(profiles: Mapping[HostPort, Profile], own: list[HostPort]) -> list[H
     An address alone proves nothing, because a name or a forwarded port may lead back to this machine. A clone of a
     running machine has the same start ID, but other addresses.
     """
-    starts = {at: (one.start_id, one.addresses) for at, one in profiles.items()}
+    starts = {at: (profile.start_id, profile.addresses) for at, profile in profiles.items()}
     ours = next((starts[at] for at in own if at in starts), None)
     return [at for at, start in starts.items() if ours and start != ours]

@@ -137,13 +137,13 @@ async def _ask_survivors(
 
 
 def _silent(ours: Held, responses: Sequence[GateMessage]) -> set[str]:
-    reached = {one.profile.node_id for one in responses if isinstance(one, Welcome)}
+    reached = {response.profile.node_id for response in responses if isinstance(response, Welcome)}
     return ours.names.keys() - reached - {ours.node_id}
 
 
 def _closed_survivors(ours: Held, responses: Sequence[GateMessage], data_dir: Path) -> list[str]:
     """Warn of the silent members that may have a copy of the log without a vote, as closed machines do."""
-    names = sorted(ours.names[one] for one in _silent(ours, responses) & ours.standbys)
+    names = sorted(ours.names[node_id] for node_id in _silent(ours, responses) & ours.standbys)
     warning = (
         f"warning: {', '.join(names)} may run behind a firewall or NAT, with newer data. Before you start this agent, "
         f'run "meshcron status --json" there. If applied_index is above {ours.last[1]}, delete '
@@ -153,7 +153,7 @@ def _closed_survivors(ours: Held, responses: Sequence[GateMessage], data_dir: Pa
 
 
 def _recovered_lines(ours: Held, responses: Sequence[GateMessage]) -> list[str]:
-    silent = sorted(ours.names[one] for one in _silent(ours, responses))
+    silent = sorted(ours.names[node_id] for node_id in _silent(ours, responses))
     number = generation_number(ours.next_generation)
     lines = [
         f"generation {number}: the cluster continues from this agent alone, with its log up to entry {ours.last[1]}"

@@ -66,14 +66,14 @@ async def look_for(
     The search tries `gates` (the hosts and join ports that its agents had), the addresses in `join`, and mDNS on
     `interfaces` (None disables mDNS).
     """
-    agents = await identify(key, [*gates, *((one.host, one.port) for one in join)], interfaces)
-    members = {at: one.profile for at, one in agents.items() if one.cluster == cluster}
+    agents = await identify(key, [*gates, *((address.host, address.port) for address in join)], interfaces)
+    members = {at: response.profile for at, response in agents.items() if response.cluster == cluster}
     refusals = await _inquiry(cluster, key).ask(members, None) if members else []
     silent = [at for at in gates if at not in agents]
     return OldCluster(
-        replicas=tuple(sorted({one.name for one in members.values() if one.can_vote})),
+        replicas=tuple(sorted({profile.name for profile in members.values() if profile.can_vote})),
         strangers=await listening(silent),
-        generation=max((one.generation for one in refusals if isinstance(one, Refused)), default=0),
+        generation=max((response.generation for response in refusals if isinstance(response, Refused)), default=0),
     )
 
 
@@ -83,7 +83,7 @@ async def identify(
     """Ask the agents at `places`, and those found by mDNS, for their profile and their cluster."""
     inquiry = _inquiry(OUTSIDER, key)
     await inquiry.ask(places, interfaces)
-    return {at: one for at, one in inquiry.answers.items() if isinstance(one, Wait)}
+    return {at: response for at, response in inquiry.answers.items() if isinstance(response, Wait)}
 
 
 async def is_in_use(key: ClusterKey, places: Iterable[HostPort], interfaces: tuple[str, ...] | None) -> bool:

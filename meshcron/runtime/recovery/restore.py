@@ -91,14 +91,14 @@ class Restore:
         if self._config.ledger:
             with self._open_prefix(self._restored_key) as prefix:
                 prefix.require_unused(None if self._as_new_cluster else self._manifest.cluster)
-        kept = [one.name for one in self._contents.members if not one.can_vote and not self._as_new_cluster]
+        kept = [member.name for member in self._contents.members if not member.can_vote and not self._as_new_cluster]
         return RestorePlan(
             cluster=self._manifest.cluster,
             taken_wall_us=self._manifest.taken_wall_us,
             taken_on=self._manifest.agent,
             fingerprint=self._key.fingerprint,
             counts=dict(self._contents.counts),
-            removed=tuple(sorted(one.name for one in self._contents.members if one.name not in kept)),
+            removed=tuple(sorted(member.name for member in self._contents.members if member.name not in kept)),
             kept=tuple(sorted(kept)),
             replaces_data=(self._data_dir / DATABASE).exists(),
             etcd=str(self._config.ledger or ""),
@@ -270,7 +270,7 @@ class Restore:
     def _changes(self, key: ClusterKey, cluster: str) -> list[Row]:
         if not self._as_new_cluster:
             return restored_rows.as_same_cluster(self._contents, self._manifest.taken_wall_us)
-        old, new = (vault.Vault(one.derive(vault.LABEL)) for one in (self._key, key))
+        old, new = (vault.Vault(cluster_key.derive(vault.LABEL)) for cluster_key in (self._key, key))
         return restored_rows.as_new_cluster(self._contents, cluster, old, new, self._manifest.taken_wall_us)
 
     def _next_generation(self) -> int:

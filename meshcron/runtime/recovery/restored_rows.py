@@ -85,8 +85,12 @@ def contents_of(chunks: Iterable[tuple[str, bytes]]) -> Contents:
                     found.counts["tokens"] += not row.token.node_id and not row.token.parent
                 case _:
                     pass
-    kept = (one for one in found.resources if one.kind in USER_RESOURCES and not one.name.startswith(DATA_KEY))
-    found.counts.update(f"{one.kind}s" for one in kept)
+    kept = (
+        resource
+        for resource in found.resources
+        if resource.kind in USER_RESOURCES and not resource.name.startswith(DATA_KEY)
+    )
+    found.counts.update(f"{resource.kind}s" for resource in kept)
     return found
 
 
@@ -101,7 +105,11 @@ def as_same_cluster(contents: Contents, taken_wall_us: int) -> list[Row]:
     They delete the invitations and record the time of the backup. The remaining changes are made at the agent's first
     start, by the `Recovered` log entry.
     """
-    ended = (resource_key(one.kind, one.name) for one in contents.resources if one.kind in ENDED_RESOURCES)
+    ended = (
+        resource_key(resource.kind, resource.name)
+        for resource in contents.resources
+        if resource.kind in ENDED_RESOURCES
+    )
     return [Drop("meta", tuple(ended)), _resource_row(last_backup_resource(taken_wall_us))]
 
 
@@ -111,8 +119,14 @@ def as_new_cluster(contents: Contents, cluster: str, old: Vault, new: Vault, wal
     That cluster has a new ID and key, is paused, and has none of the old members or unsent notifications.
     """
     unsent = [key for key in contents.meta if key.startswith((notice_queues.QUEUE, notice_queues.WAITING))]
-    foreign = [resource_key(one.kind, one.name) for one in contents.resources if one.kind not in USER_RESOURCES]
-    data_keys = [one for one in contents.resources if one.kind == "secret" and one.name.startswith(DATA_KEY)]
+    foreign = [
+        resource_key(resource.kind, resource.name)
+        for resource in contents.resources
+        if resource.kind not in USER_RESOURCES
+    ]
+    data_keys = [
+        resource for resource in contents.resources if resource.kind == "secret" and resource.name.startswith(DATA_KEY)
+    ]
     return [
         Drop("meta", (*unsent, *foreign)),
         MetaRow("cluster", cluster),
@@ -122,8 +136,8 @@ def as_new_cluster(contents: Contents, cluster: str, old: Vault, new: Vault, wal
         MetaRow("pause", f"1 {wall_us} 0"),
         MetaRow(PAUSED, json_text(Paused(since_wall_us=wall_us, by="restore", allow_new_jobs=True))),
         # `Recovered` removes every member that can vote, with its token, after it has recorded the member's runs.
-        *(MemberRow(replace(one, can_vote=True)) for one in contents.members),
-        *(_resource_row(_for_new_key(one, old, new)) for one in data_keys if old.has_key_of(one.body)),
+        *(MemberRow(replace(member, can_vote=True)) for member in contents.members),
+        *(_resource_row(_for_new_key(data_key, old, new)) for data_key in data_keys if old.has_key_of(data_key.body)),
     ]
 
 

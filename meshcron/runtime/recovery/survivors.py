@@ -75,9 +75,9 @@ def held(loaded: Loaded, node_id: str) -> Held:
         max(state.generation, loaded.mark.generation),
         ledger.voters,
         (ledger.last_term, ledger.last_index),
-        {one.node_id: one.name for one in state.members.values()},
+        {member.node_id: member.name for member in state.members.values()},
         ledger_of(loaded),
-        frozenset(one.node_id for one in state.members.values() if one.can_vote) - ledger.voters,
+        frozenset(member.node_id for member in state.members.values() if member.can_vote) - ledger.voters,
     )
 
 
@@ -124,9 +124,9 @@ def why_not_on_etcd(ours: Held, responses: Iterable[GateMessage], *, moves: bool
             return f"a member refuses this agent: {response.why}"
         if isinstance(response, Welcome) and response.cluster == ours.cluster:
             welcomes.append(response)
-    if moves and (running := sorted({one.profile.name for one in welcomes if one.profile.can_vote})):
+    if moves and (running := sorted({welcome.profile.name for welcome in welcomes if welcome.profile.can_vote})):
         return f"the cluster still runs on {', '.join(running)}; stop all replicas first, the leader last"
-    return next(filter(None, (_why_not_beside(ours, replace(one, leader="")) for one in welcomes)), "")
+    return next(filter(None, (_why_not_beside(ours, replace(welcome, leader="")) for welcome in welcomes)), "")
 
 
 def _why_not_beside(ours: Held, other: Welcome) -> str:
@@ -135,7 +135,7 @@ def _why_not_beside(ours: Held, other: Welcome) -> str:
         number = generation_number(other.generation)
         return f"{name} says that the cluster was recovered (generation {number}): start this agent with {HOW_TO_START}"
     if other.leader:
-        leader = next((one.name for one in other.members if one.node_id == other.leader), other.leader)
+        leader = next((member.name for member in other.members if member.node_id == other.leader), other.leader)
         return f"{name} says that {leader} is the leader: nothing is lost, start this agent with {HOW_TO_START}"
     if (other.last_term, other.last_index) > ours.last:
         mine, theirs = ours.last[1], other.last_index
@@ -221,7 +221,7 @@ class Inquiry:
         if response is None:
             return
         self.answers[host, port] = response
-        for one in response.members if isinstance(response, Welcome) else ():
-            if one.endpoint is not None and one.node_id != self._ours.node_id:
-                for place in hosts_of(one):
-                    self._learn(place, one.endpoint.gate_port)
+        for member in response.members if isinstance(response, Welcome) else ():
+            if member.endpoint is not None and member.node_id != self._ours.node_id:
+                for place in hosts_of(member):
+                    self._learn(place, member.endpoint.gate_port)

@@ -68,7 +68,7 @@ def gates(data_dir: Path) -> tuple[tuple[str, int], ...]:
 
 def all_gates(data_dir: Path, join: Iterable[Address]) -> list[tuple[str, int]]:
     """Return every host and join port that a stopped agent knows: the saved ones, and those in `join`."""
-    return [*gates(data_dir), *((one.host, one.port) for one in join)]
+    return [*gates(data_dir), *((address.host, address.port) for address in join)]
 
 
 def note_invited(data_dir: Path, places: Sequence[tuple[str, int]]) -> None:
@@ -94,11 +94,11 @@ def _contacts(voters: Sequence[MemberInfo], before: Others | None) -> tuple[Cont
 
     A voter that has not been seen since this agent started keeps its entry from `before`.
     """
-    found = {one.node_id: one for one in before.contacts} if before else {}
-    for one in voters:
-        if one.endpoint is not None:
-            found[one.node_id] = Contact(one.node_id, one.public_key, one.endpoint)
-    return tuple(found[one.node_id] for one in voters if one.node_id in found)
+    found = {contact.node_id: contact for contact in before.contacts} if before else {}
+    for voter in voters:
+        if voter.endpoint is not None:
+            found[voter.node_id] = Contact(voter.node_id, voter.public_key, voter.endpoint)
+    return tuple(found[voter.node_id] for voter in voters if voter.node_id in found)
 
 
 def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before: Others | None) -> Others | None:
@@ -108,9 +108,11 @@ def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before:
     """
     if not cluster or not members:
         return before
-    voters = [one for one in members if one.voter and one.node_id != node_id]
-    places = {(host, one.endpoint.gate_port) for one in voters if one.endpoint is not None for host in hosts_of(one)}
-    unknown = any(one.endpoint is None for one in voters)
+    voters = [member for member in members if member.voter and member.node_id != node_id]
+    places = {
+        (host, voter.endpoint.gate_port) for voter in voters if voter.endpoint is not None for host in hosts_of(voter)
+    }
+    unknown = any(voter.endpoint is None for voter in voters)
     if unknown and before is not None and before.cluster in {cluster, ""}:
         places.update(before.gates)
     return Others(cluster, tuple(sorted(places)), _contacts(voters, before)) if places else None
@@ -165,7 +167,7 @@ def leads_without(node_id: str, cluster: str, response: GateMessage) -> str:
     """
     if not isinstance(response, Welcome) or response.cluster != cluster:
         return ""
-    voters = {one.node_id: one.name for one in response.members if one.voter}
+    voters = {member.node_id: member.name for member in response.members if member.voter}
     others = voters.keys() - {node_id}
     if response.leader not in others or 2 * len(others) <= len(voters):
         return ""

@@ -72,7 +72,7 @@ def _offline_machines(agent: Agent, now: Instant, wall_us: int) -> Iterator[Last
     """The catalog records a machine as down only if it lacks `sometimes_offline`."""
     state = agent.state
     pauses = [pause for pause in state.paused_parts.values() if pause.covers(wall_us)]
-    for member in sorted(state.members.values(), key=lambda one: one.name):
+    for member in sorted(state.members.values(), key=lambda member: member.name):
         days = (wall_us - state.down.get(member.name, wall_us)) // DAY_US
         if days < OFFLINE_DAYS or agent.is_heard(member.node_id, now):
             continue

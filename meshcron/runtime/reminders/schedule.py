@@ -51,7 +51,7 @@ class ReminderSchedule:
     def __init__(self, encoded: bytes = b"[]") -> None:
         """Raises MsgspecError and UnicodeDecodeError."""
         reminders = msgspec.json.decode(encoded, type=list[Reminder])
-        self._reminders = {(one.machine, one.subject): one for one in reminders}
+        self._reminders = {(reminder.machine, reminder.subject): reminder for reminder in reminders}
 
     def encode(self) -> bytes:
         return msgspec.json.encode(list(self._reminders.values()))

@@ -145,7 +145,7 @@ class ProblemWatch:
 
     def _machine_problems(self, own_name: str, now: Instant) -> tuple[list[LastingProblem], set[str]]:
         """Return the problems of all machines, and the names of those without a valid report."""
-        names = {one.name for one in self._agent.roster()}
+        names = {member.name for member in self._agent.roster()}
         self._reports = {
             name: report
             for name, report in self._reports.items()
@@ -171,7 +171,9 @@ class ProblemWatch:
             return
         notice = Notice(event="setup", job="", agent=own_name, at_wall_us=wall_us, reason=describe(due))
         receivers = self._agent.state.receivers.items()
-        accepted = await asyncio.gather(*(self._send(notice, name, one) for name, one in receivers if gets_setup(one)))
+        accepted = await asyncio.gather(
+            *(self._send(notice, name, receiver) for name, receiver in receivers if gets_setup(receiver))
+        )
         if any(accepted):
             schedule.accepted(due, wall_us)
             await self._save()

@@ -74,7 +74,7 @@ class _Execution:
     def __init__(self, request: Request, container: engine.Container) -> None:
         self._request = request
         self._name = request.container
-        self._user = [one for one in request.options if one.startswith("--user=")]
+        self._user = [option for option in request.options if option.startswith("--user=")]
         self._container = container
         self._inside = Inside(Path(request.directory).name)
         self._got_term = False
@@ -184,14 +184,19 @@ class _Execution:
     def _fail(self, why: str, code: int) -> int:
         """Record the reason of a failure. Returns `code`, or another one if the job takes that for a success."""
         self._record(replace(self._inside, why=why))
-        return next((one for one in (code, *range(1, 256)) if one not in self._request.success_codes), code)
+        return next(
+            (exit_code for exit_code in (code, *range(1, 256)) if exit_code not in self._request.success_codes), code
+        )
 
     def _has_stopped(self, seconds: float) -> bool:
         """Whether the container stops within `seconds`, or was restarted."""
         until = time.monotonic() + seconds
         while True:
             listing = engine.running()
-            if not any((one.id, one.pid) == (self._container.id, self._container.pid) for one in listing.containers):
+            if not any(
+                (container.id, container.pid) == (self._container.id, self._container.pid)
+                for container in listing.containers
+            ):
                 return not listing.errors
             if time.monotonic() >= until:
                 return False
@@ -316,7 +321,7 @@ def _container(name: str) -> engine.Container:
     listing = engine.running()
     found = engine.matching(listing.containers, name)
     if len(found) > 1:
-        names = ", ".join(f"{one.name} ({Path(one.engine).name})" for one in found)
+        names = ", ".join(f"{container.name} ({Path(container.engine).name})" for container in found)
         raise _Refused(f"several containers match {name!r}: {names} (use a name that only one of them has)")
     if not found:
         remedy = "; ".join(listing.errors) or "start it, or correct the name"

@@ -101,10 +101,12 @@ def excesses(limited: Iterable[Limited]) -> list[Excess]:
     """Return the executions that currently exceed their memory limit. Raises OSError."""
     table = Table.taken()
     found = []
-    for one in limited:
-        used_bytes = memory_of([stat.pid for stat in table.family(one.criteria, one.known)], one.bytes_max)
-        if used_bytes > one.bytes_max:
-            found.append(Excess(one.execution_id, used_bytes, one.bytes_max))
+    for execution in limited:
+        used_bytes = memory_of(
+            [stat.pid for stat in table.family(execution.criteria, execution.known)], execution.bytes_max
+        )
+        if used_bytes > execution.bytes_max:
+            found.append(Excess(execution.execution_id, used_bytes, execution.bytes_max))
     return found
 
 
