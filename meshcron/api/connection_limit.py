@@ -59,14 +59,14 @@ class ConnectionLimit:
         self._retry = None
         if not self._listening:
             self._listening = True
-            for one in self._sockets:
-                asyncio.get_running_loop().add_reader(one, self._accept, one)
+            for listener in self._sockets:
+                asyncio.get_running_loop().add_reader(listener, self._accept, listener)
 
     def _pause(self) -> None:
         """Stops watching the sockets. Otherwise a waiting connection would wake the loop in every iteration."""
         self._listening = False
-        for one in self._sockets:
-            asyncio.get_running_loop().remove_reader(one)
+        for listener in self._sockets:
+            asyncio.get_running_loop().remove_reader(listener)
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None

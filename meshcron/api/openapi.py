@@ -116,7 +116,7 @@ class _Builder:
             {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
             for name in re.findall(r"{(\w+)}", path)
         ]
-        others = [self._parameter(one) for one in operation.parameters if one.location != "response"]
+        others = [self._parameter(parameter) for parameter in operation.parameters if parameter.location != "response"]
         needs = f"{operation.role}, or a token for the job" if operation.job_tokens else operation.role
         described: Json = {
             "tags": [operation.section.value],
@@ -135,10 +135,14 @@ class _Builder:
 
     def content(self, kind: object) -> Json:
         kinds = kind if isinstance(kind, Mapping) else {JSON: kind}
-        return {media_type: self._schema(each) for media_type, each in kinds.items()}
+        return {media_type: self._schema(body_kind) for media_type, body_kind in kinds.items()}
 
     def _response(self, operation: Operation, status: int) -> Json:
-        headers = {one.name: self._schema(one.kind) for one in operation.parameters if one.location == "response"}
+        headers = {
+            parameter.name: self._schema(parameter.kind)
+            for parameter in operation.parameters
+            if parameter.location == "response"
+        }
         response: Json = {"description": HTTPStatus(status).phrase, "headers": headers}
         if status in WITHOUT_BODY:
             return response

@@ -52,8 +52,8 @@ class ApiServer(HTTPServer):
     def stop(self) -> None:
         """Stops accepting connections, and releases the port."""
         self._connection_limit.close()
-        for one in self._listening:
-            one.close()
+        for listener in self._listening:
+            listener.close()
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
         """Counts and serves a new connection."""

@@ -173,17 +173,17 @@ class Changes:
         for uid in sorted(before.keys() | self._notes.keys()):
             if before.get(uid) != self._notes.get(uid):
                 self._note_job(uid)
-        members = {one.node_id: one for one in self._service.cluster.member_views()}
-        leader = next(((one.node_id, one.name) for one in members.values() if one.leader), ("", ""))
+        members = {member.node_id: member for member in self._service.cluster.member_views()}
+        leader = next(((member.node_id, member.name) for member in members.values() if member.leader), ("", ""))
         if leader != self._leader:
             self._leader = leader
             self._note("leader", *leader)
-        known = {node_id: _stable_fields(one) for node_id, one in members.items()}
+        known = {node_id: _stable_fields(member) for node_id, member in members.items()}
         if known != self._members:
             for node_id in known.keys() | self._members.keys():
                 old, new = self._members.get(node_id), known.get(node_id)
-                if old != new and (one := new or old):
-                    self._note("member", node_id, one.name)
+                if old != new and (member := new or old):
+                    self._note("member", node_id, member.name)
             self._members = known
 
     def _note_job(self, uid: int) -> None:

@@ -24,7 +24,7 @@ def refuse_ignored_dry_run(operation: Operation, query: Query, body: JsonObject)
     if DRY_RUN in operation.fields:
         if not body.get(DRY_RUN):
             _refuse(SYNONYMS, query, body, IN_BODY)
-    elif any(one.name == DRY_RUN for one in operation.parameters):
+    elif any(parameter.name == DRY_RUN for parameter in operation.parameters):
         if not query.flag(DRY_RUN):
             _refuse(SYNONYMS, query, body, IN_QUERY)
     else:

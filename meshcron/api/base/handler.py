@@ -117,7 +117,7 @@ class Handler(RequestHandler):
             if "NEEDS" in vars(cls):
                 raise TypeError(f"{cls.__name__} has operations, so it must not set NEEDS")
             cls.OPERATIONS = declared
-            cls.NEEDS = {name: one.role for name, one in declared.items()}
+            cls.NEEDS = {name: operation.role for name, operation in declared.items()}
 
     # Tornado's hooks
 
@@ -361,7 +361,9 @@ class Handler(RequestHandler):
         name = with_unix_user(caller.name, self.unix_user)
         if not via:
             return f"{name}@{caller.address}"
-        agent = next((one.name for one in self.context.service.cluster.member_views() if one.node_id == via), via)
+        agent = next(
+            (member.name for member in self.context.service.cluster.member_views() if member.node_id == via), via
+        )
         address = self.request.headers.get(ADDRESS_HEADER, "")
         return f"{name}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
 
@@ -438,11 +440,11 @@ class Handler(RequestHandler):
             self.set_header("X-Total-Count", str(total))
         opening, separator, closing = (b"[\n", b",\n", b"\n]") if self.pretty else (b"[", b",", b"]")
         started = False
-        for each in slices:
+        for objects in slices:
             if started and not await self.sent():
                 return
-            if each:
-                rows = to_builtins(each) if isinstance(each[0], Struct) else each
+            if objects:
+                rows = to_builtins(objects) if isinstance(objects[0], Struct) else objects
                 self.write((separator if started else opening) + encode(rows, self.pretty)[1:-1].strip(b"\n"))
                 started = True
         self.finish(closing if started else b"[]")
@@ -455,7 +457,7 @@ class Handler(RequestHandler):
         for index, objects in enumerate(listing.slices):
             if index and not await self.sent():
                 return
-            self.write(b"".join([short.encode(format_, one) async for one in paced(objects)]))
+            self.write(b"".join([short.encode(format_, json_object) async for json_object in paced(objects)]))
         self.finish()
 
     def stream_as(self, media_type: str) -> None:

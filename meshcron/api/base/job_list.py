@@ -229,9 +229,19 @@ class JobLists:
         if not attrs.open_ids or attrs.job.disabled:
             return None
         catalog, now_us = self._service.catalog, self._wall_clock_us()
-        ahead = (one for one in map(catalog.open.__getitem__, attrs.open_ids) if one.scheduled_wall_us > now_us)
-        armed = (one for one in ahead if one.status is Status.ARMED and one.trigger == "schedule" and not one.reason)
-        return min((one.scheduled_wall_us for one in armed if not catalog.sleep_reason(one)), default=None)
+        ahead = (
+            execution
+            for execution in map(catalog.open.__getitem__, attrs.open_ids)
+            if execution.scheduled_wall_us > now_us
+        )
+        armed = (
+            execution
+            for execution in ahead
+            if execution.status is Status.ARMED and execution.trigger == "schedule" and not execution.reason
+        )
+        return min(
+            (execution.scheduled_wall_us for execution in armed if not catalog.sleep_reason(execution)), default=None
+        )
 
     def state(self, attrs: JobAttributes) -> str:
         """`running`, or the worst outcome of the last run; "" before the first run."""

@@ -134,7 +134,10 @@ def write_response(handler: Handler, response: JobResponse, warnings: Sequence[s
         handler.set_header("X-Meshcron-Run", response.run_id)
     if response.run_id and not is_backfill_run(response.run_id):  # the plan of a rerun already has this warning
         with handler.contained(response.view.job.name):
-            warnings = [*warnings, *(one for one in one_shots.of_manual_run(response.view) if one not in warnings)]
+            warnings = [
+                *warnings,
+                *(warning for warning in one_shots.of_manual_run(response.view) if warning not in warnings),
+            ]
     warnings = [*warnings, *map(not_checked, handler.job_errors.values())]
     job = job_response(handler, response.view, warnings)
     if "Idempotency-Key" in handler.request.headers:

@@ -71,7 +71,9 @@ class BackupHandler(Handler):
 
     def _use_a_voter(self) -> Conflict:
         voters = ", ".join(
-            one.name for one in self.context.service.cluster.member_views() if one.voter and one.status == ALIVE
+            member.name
+            for member in self.context.service.cluster.member_views()
+            if member.voter and member.status == ALIVE
         )
         why = f"{self.context.settings.agent} has no copy of the cluster's data"
         return Conflict("agent", why, f"take the backup on a voter{f': {voters}' if voters else ''}")

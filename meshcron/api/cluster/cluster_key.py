@@ -70,7 +70,9 @@ class ClusterKeyHandler(Handler):
     @operation(Section.SECRETS, "admin", "Show the cluster key status of each machine")
     async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()
-        machines = [KeyOfMachine(one.name, bool(one.key), **asdict(one.key or KeyReport())) for one in found]
+        machines = [
+            KeyOfMachine(machine.name, bool(machine.key), **asdict(machine.key or KeyReport())) for machine in found
+        ]
         agent = self.context.service.cluster.agent_view()
         return KeyStatus(agent.fingerprint, machines, agent.ledger)
 

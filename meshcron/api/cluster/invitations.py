@@ -40,7 +40,9 @@ class InvitationInput(TypedDict):
 class InvitationsHandler(Handler):
     @operation(Section.CLUSTER, "admin", "List the invitations", *PAGE)
     def get(self) -> Listing[InvitationJson]:
-        return self.table([_invitation_json(self.context, each) for each in self.context.members.invitations()])
+        return self.table(
+            [_invitation_json(self.context, invitation) for invitation in self.context.members.invitations()]
+        )
 
     @operation(
         Section.CLUSTER,

@@ -82,7 +82,7 @@ TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as
 class MembersHandler(Handler):
     @operation(Section.CLUSTER, "local", "List the members", *PAGE, short=short.member)
     def get(self) -> Listing[MemberJson]:
-        return self.table([member_json(each) for each in self.context.service.cluster.member_views()])
+        return self.table([member_json(member) for member in self.context.service.cluster.member_views()])
 
 
 class ContainersHandler(Handler):
@@ -91,8 +91,13 @@ class ContainersHandler(Handler):
         machines = await self.context.service.containers()
         return self.table(
             [
-                ContainersJson(machine=one.machine, names=one.names, error=one.error, unstoppable=one.unstoppable)
-                for one in machines
+                ContainersJson(
+                    machine=containers.machine,
+                    names=containers.names,
+                    error=containers.error,
+                    unstoppable=containers.unstoppable,
+                )
+                for containers in machines
             ]
         )
 
@@ -151,7 +156,8 @@ class IsLeaderHandler(Handler):
     def get(self) -> Leading:
         settings = self.context.settings
         if not any(
-            one.leader and one.node_id == settings.node_id for one in self.context.service.cluster.member_views()
+            member.leader and member.node_id == settings.node_id
+            for member in self.context.service.cluster.member_views()
         ):
             raise NotFound("leader", settings.agent)
         return {"leader": True}

@@ -96,7 +96,7 @@ class MetricsHandler(Handler):
 
 def _add_agent(metrics: Exposition, context: Context) -> None:
     agent, members = context.service.cluster.agent_view(), context.service.cluster.member_views()
-    own = next((one for one in members if one.name == agent.name), None)
+    own = next((member for member in members if member.name == agent.name), None)
     metrics.declare("info", "gauge", "The identity of this agent and its cluster.")
     identity = (label(name, getattr(agent, name)) for name in ("cluster", "fingerprint", "name", "version"))
     metrics.add("info", 1.0, ",".join(identity))
@@ -108,8 +108,12 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
         ("has_leader", bool(agent.leader), "1 if this agent knows a leader."),
         ("term", agent.term, "The highest known election term. Increases with every new leader."),
         ("generation", agent.generation, "The cluster's generation. Increases only with meshcron recover."),
-        ("voters", sum(one.voter for one in members), "Number of voting members."),
-        ("members_asleep", sum(one.is_asleep for one in members), "Number of failed members with sometimes_offline."),
+        ("voters", sum(member.voter for member in members), "Number of voting members."),
+        (
+            "members_asleep",
+            sum(member.is_asleep for member in members),
+            "Number of failed members with sometimes_offline.",
+        ),
         ("commit_index", agent.commit_index, "Index of the last log entry that is known to be committed."),
         ("applied_index", agent.applied_index, "Index of the last applied log entry; 0 unless this is a replica."),
         ("jobs", agent.jobs, "Number of jobs in the cluster; 0 unless this agent is a replica."),
@@ -124,7 +128,7 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
     if agent.etcd and agent.etcd.endpoints:
         _add_etcd(metrics, agent.etcd)
     metrics.declare("members", "gauge", "Number of members by status.")
-    counts = Counter(one.status for one in members)
+    counts = Counter(member.status for member in members)
     for code, status in MEMBER_STATUS.items():
         metrics.add("members", float(counts[code]), label("status", status))
     metrics.declare("refused_total", "counter", "Connections, messages and requests rejected since the start.")
@@ -140,10 +144,10 @@ def _add_etcd(metrics: Exposition, etcd: EtcdHealth) -> None:
     metrics.declare("etcd_endpoint_up", "gauge", "1 if this agent can read from an etcd member.")
     metrics.declare("etcd_size_bytes", "gauge", "Size of an etcd member's database; absent if unknown.")
     metrics.declare("etcd_quota_bytes", "gauge", "Size at which etcd refuses writes; absent if unknown or unlimited.")
-    for one in etcd.endpoints:
-        address = label("address", one.address)
-        metrics.add("etcd_endpoint_up", float(not one.problem), address)
-        for name, value in (("etcd_size_bytes", one.size_bytes), ("etcd_quota_bytes", one.quota_bytes)):
+    for endpoint in etcd.endpoints:
+        address = label("address", endpoint.address)
+        metrics.add("etcd_endpoint_up", float(not endpoint.problem), address)
+        for name, value in (("etcd_size_bytes", endpoint.size_bytes), ("etcd_quota_bytes", endpoint.quota_bytes)):
             if value:
                 metrics.add(name, value, address)
 
@@ -168,13 +172,13 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
             for view in service.jobs([name]):
                 _add_job(metrics, view, service.cluster.run_counts(view.uid))
                 if view.job.standalone:
-                    silent = sum(one.is_silent for one in service.catalog.holders.of(view.uid))
+                    silent = sum(holder.is_silent for holder in service.catalog.holders.of(view.uid))
                     metrics.add("job_unreported_machines", silent, label("job_name", name))
         if attrs := service.catalog.named(name):
             status = statuses.of(attrs)
             labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
             metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
-            has_failed = not attrs.job.disabled and any(one.status in FAILURES for one in status.problems)
+            has_failed = not attrs.job.disabled and any(problem.status in FAILURES for problem in status.problems)
             metrics.add("job_failed", int(has_failed), label("job_name", name))
             if status.warning_code is not None and not attrs.job.disabled:
                 metrics.add("job_warning_exit_code", status.warning_code, label("job_name", name))

@@ -80,7 +80,10 @@ class ReceiversHandler(Handler):
         service, warnings = self.context.service, self.context.receivers.warnings
         deliveries = service.catalog.deliveries()
         return self.table(
-            [_receiver_json(name, one, deliveries, warnings(name, one)) for name, one in service.receivers().items()]
+            [
+                _receiver_json(name, receiver, deliveries, warnings(name, receiver))
+                for name, receiver in service.receivers().items()
+            ]
         )
 
     @operation(
@@ -138,11 +141,11 @@ class ReceiverTestHandler(Handler):
     async def post(self, name: str) -> Trials:
         results = await self.context.receivers.test(name, recipients(self.optional_body().get("to", "")))
         return {
-            "status": _outcome(any(one.error for one in results)),
-            "ms": max((one.took_ms for one in results), default=0),
+            "status": _outcome(any(result.error for result in results)),
+            "ms": max((result.took_ms for result in results), default=0),
             "agents": [
-                {"agent": one.agent, "status": _outcome(one.error), "error": one.error, "ms": one.took_ms}
-                for one in results
+                {"agent": result.agent, "status": _outcome(result.error), "error": result.error, "ms": result.took_ms}
+                for result in results
             ],
         }
 
@@ -151,7 +154,7 @@ def _receiver_json(
     name: str, receiver: Receiver, deliveries: Sequence[Delivery], warnings: Sequence[str]
 ) -> ReceiverJson:
     """A stored receiver without its credentials, and the result of its last delivery."""
-    own = [one for one in deliveries if one.receiver == name]
+    own = [delivery for delivery in deliveries if delivery.receiver == name]
     last = last_delivery(own)
     result: ReceiverJson = {
         "id": name,
@@ -169,8 +172,8 @@ def _receiver_json(
         "has_ca": bool(receiver.ca),
         "format": receiver.format,
         "header_names": [header for header, _ in receiver.headers],
-        "waiting": sum(one.waiting for one in own),
-        "given_up": sum(one.given_up for one in own),
+        "waiting": sum(delivery.waiting for delivery in own),
+        "given_up": sum(delivery.given_up for delivery in own),
         "last": {"at": instant_text(last.at_wall_us), "status": _outcome(last.error), "error": last.error}
         if last
         else None,

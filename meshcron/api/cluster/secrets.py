@@ -52,7 +52,7 @@ class DataKeys(TypedDict):
 class SecretsHandler(Handler):
     @operation(Section.SECRETS, "viewer", "List the secrets", *PAGE)
     def get(self) -> Listing[SecretJson]:
-        rows, users = [_secret_json(one) for one in self.context.secrets.all()], self.context.secrets.users()
+        rows, users = [_secret_json(secret) for secret in self.context.secrets.all()], self.context.secrets.users()
         for row in rows:
             row["jobs"] = users.get(row["name"], [])
         return self.table(rows)

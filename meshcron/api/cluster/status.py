@@ -161,7 +161,7 @@ def status_json(agent: AgentView, members: Sequence[MemberView]) -> StatusJson:
 
 
 def _mesh(agent: AgentView, members: Sequence[MemberView]) -> Mesh:
-    counts = Counter(MEMBER_STATUS.get(one.status) for one in members)
+    counts = Counter(MEMBER_STATUS.get(member.status) for member in members)
     return {
         "cluster": agent.cluster,
         "fingerprint": agent.fingerprint,
@@ -171,7 +171,7 @@ def _mesh(agent: AgentView, members: Sequence[MemberView]) -> Mesh:
         "protocol": agent.protocol,
         "job_protocol": job_protocol(agent, members),
         "members": len(members),
-        "voters": sum(one.voter for one in members),
+        "voters": sum(member.voter for member in members),
         "alive": counts["alive"],
         "leaving": counts["leaving"],
         "left": counts["left"],

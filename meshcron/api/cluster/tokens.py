@@ -44,7 +44,7 @@ class TokensHandler(Handler):
     @operation(Section.SECRETS, "admin", "List the tokens", *PAGE)
     def get(self) -> Listing[TokenJson]:
         tokens, job_names = self.context.service.catalog.tokens(), self.context.tokens.job_names
-        return self.table([token_json(each, jobs=job_names(each)) for each in tokens])
+        return self.table([token_json(token, jobs=job_names(token)) for token in tokens])
 
     @operation(
         Section.SECRETS,

@@ -74,4 +74,4 @@ async def _listed(handler: Handler, jobs: Sequence[Job], advise: Callable[[Job],
 
 
 def _enabled(handler: Handler) -> list[Job]:
-    return [one.job for one in handler.context.service.all_job_attributes() if not one.job.disabled]
+    return [attrs.job for attrs in handler.context.service.all_job_attributes() if not attrs.job.disabled]

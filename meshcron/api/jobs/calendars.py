@@ -21,7 +21,7 @@ class CalendarsHandler(Handler):
     @operation(Section.SCHEDULES, "viewer", "List the calendars", *PAGE)
     def get(self) -> Listing[CalendarJson]:
         users = self.context.calendars.users()
-        return self.table([calendar_json(each, users) for each in self.context.calendars.all()])
+        return self.table([calendar_json(calendar, users) for calendar in self.context.calendars.all()])
 
 
 class CalendarHandler(Handler):

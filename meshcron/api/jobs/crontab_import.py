@@ -59,8 +59,8 @@ class ImportHandler(Handler):
             lines = await plan.store(lines, self.caller)
         return {
             "lines": [
-                {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
-                for each in lines
+                {"line": line.number, "kind": line.kind, "job": line.body, "words": line.words, "remarks": line.remarks}
+                for line in lines
             ],
             "recommends_standalone": plan.recommends_standalone(lines),
         }

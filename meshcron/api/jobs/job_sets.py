@@ -80,10 +80,13 @@ class ApplyHandler(Handler):
         known = fields.items(body.get("known") or [], "known", fields.name)
         dry_run = fields.flag(body.get("dry_run") or False, "dry_run")
         prune = fields.items(body.get("prune") or [], "prune", fields.name)
-        service, names = self.context.service, {name for one in bodies if isinstance(name := one.get("name"), str)}
+        service, names = (
+            self.context.service,
+            {name for job_body in bodies if isinstance(name := job_body.get("name"), str)},
+        )
         jobs = JobSet(service, source, {*known, *names})
-        async for at, one in paced(enumerate(bodies)):
-            jobs.add(at, one)
+        async for at, job_body in paced(enumerate(bodies)):
+            jobs.add(at, job_body)
         jobs.reject_cycles()
         gone = {view.job.name for view in service.jobs(prune) if source and source_of(view.job) == source} - names
         jobs.reject_orphans(gone)
@@ -92,7 +95,7 @@ class ApplyHandler(Handler):
         if not dry_run:
             uids = [service.job_uid(name) for name in gone]
             await apply_jobs(service, self.caller, jobs, gone)
-            uids += [service.job_uid(one.name) for one in jobs.changes if one.action != "same"]
+            uids += [service.job_uid(change.name) for change in jobs.changes if change.action != "same"]
             if behind := await undelivered(service, uids):
                 result["warnings"] = behind
         return result
@@ -100,8 +103,8 @@ class ApplyHandler(Handler):
     async def _changes(self, jobs: JobSet, source: str, *, dry_run: bool) -> list[ChangeJson]:
         """The changes with their advice. Only a dry run checks containers, and only those of changed, enabled jobs."""
         service, results = self.context.service, list[ChangeJson]()
-        review = Review(service, hints=dry_run, unsaved=(jobs.job(one.name) for one in jobs.changes))
-        changed = (jobs.job(one.name) for one in jobs.changes if one.action != "same")
+        review = Review(service, hints=dry_run, unsaved=(jobs.job(change.name) for change in jobs.changes))
+        changed = (jobs.job(change.name) for change in jobs.changes if change.action != "same")
         checked = {job.name: job for job in changed if dry_run and not job.disabled}
         await review.list_containers(checked.values(), BRIEF_WAIT_SECONDS)
         await review.list_projects(checked.values())
@@ -123,10 +126,10 @@ class ApplyHandler(Handler):
 
 def _change_json(change: Change, job: Job, found: Sequence[Advice]) -> ChangeJson:
     result: ChangeJson = {"name": change.name, "action": change.action, "fields": change.fields}
-    if warnings := [one.message(job.name, "file") for one in found if one.level != "hint"]:
+    if warnings := [advice.message(job.name, "file") for advice in found if advice.level != "hint"]:
         result["warnings"] = warnings
     if found:
-        result["advice"] = [advice_json(job, one, "file") for one in found]
+        result["advice"] = [advice_json(job, advice, "file") for advice in found]
     return result
 
 

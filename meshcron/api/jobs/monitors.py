@@ -32,7 +32,7 @@ class MonitorsHandler(Handler):
     @operation(Section.JOBS, "viewer", "List the monitors", *PAGE)
     def get(self) -> Listing[MonitorJson]:
         service = self.context.service
-        names = [one.job.name for one in self.context.job_cache.jobs() if one.job.is_monitor]
+        names = [attrs.job.name for attrs in self.context.job_cache.jobs() if attrs.job.is_monitor]
         return self.table([self._monitor_json(view) for view in service.jobs(names)])
 
     def _monitor_json(self, view: JobView) -> MonitorJson:

@@ -200,14 +200,14 @@ def _active(context: Context) -> PausesJson:
     whole, tags = service.pauses()
     shown = pause_json(whole or Paused())
     jobs = [(attrs.job.name, of_job(attrs.job)) for attrs in context.job_cache.jobs()]
-    drained = [one.tag.partition("=")[2] for one in tags if one.drain and one.covers(now_us)]
+    drained = [pause.tag.partition("=")[2] for pause in tags if pause.drain and pause.covers(now_us)]
     return {
         "paused": whole is not None,
         "allow_new_jobs": service.allows_new_jobs(),
         "until": shown["until"],
         "by": shown["by"],
-        "tags": [{"tag": one.tag, **pause_json(one)} for one in tags if one.covers(now_us)],
-        "jobs": [{"job": name, **pause_json(one)} for name, one in jobs if one and one.covers(now_us)],
+        "tags": [{"tag": pause.tag, **pause_json(pause)} for pause in tags if pause.covers(now_us)],
+        "jobs": [{"job": name, **pause_json(pause)} for name, pause in jobs if pause and pause.covers(now_us)],
         "drained": [{"machine": name, "used_by": service.catalog.used_by(name)} for name in drained],
     }
 

@@ -70,11 +70,11 @@ class RestoreHandler(Handler):
         service, warnings = self.context.service, list[str]()
         await restore_jobs(service, self.caller, jobs)
         for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
-            if names := [quote(one.name) async for one in paced(jobs.changes) if applies(jobs.job(one.name))]:
+            if names := [quote(change.name) async for change in paced(jobs.changes) if applies(jobs.job(change.name))]:
                 warnings.append(f"{shortlist(names, NAMES_SHOWN_MAX)}: {text}")
         if warnings:
             self.set_header(WARNING.name, "; ".join(warnings))
-        return encode([f"success create {one.name}" for one in jobs.changes]).decode()
+        return encode([f"success create {change.name}" for change in jobs.changes]).decode()
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
         bodies = []

@@ -89,12 +89,12 @@ class _OnThisMachine(Handler):
 
     def jobs(self) -> list[LocalJobJson]:
         now_us = self.context.wall_clock_us()
-        return [_local_json(one, now_us) for one in self.context.service.cluster.local_jobs()]
+        return [_local_json(local_job, now_us) for local_job in self.context.service.cluster.local_jobs()]
 
     async def change(self, body: JsonObject, pause: Paused | None) -> list[LocalJobJson]:
         """Pauses or resumes the jobs that a request names. Changes nothing if this machine lacks one of them."""
         service, names = self.context.service, fields.items(body.get("jobs") or [], "jobs", fields.name)
-        if missing := set(names) - {one.job.name for one in service.cluster.local_jobs()}:
+        if missing := set(names) - {local_job.job.name for local_job in service.cluster.local_jobs()}:
             raise NotFound("standalone job on this machine", min(missing))
         for name in names or [""]:
             await service.write(tuple, PauseLocally(name, pause))
@@ -134,22 +134,22 @@ class LocalUnpauseHandler(_OnThisMachine):
         return await self.change(self.optional_body(), None)
 
 
-def _local_json(one: LocalJob, now_us: int) -> LocalJobJson:
+def _local_json(local_job: LocalJob, now_us: int) -> LocalJobJson:
     last: LocalResultJson | None = None
-    if one.last:
+    if local_job.last:
         last = {
-            "status": one.last.status,
-            "reason": one.last.reason,
-            "scheduled_at": instant_text(one.last.scheduled_wall_us),
+            "status": local_job.last.status,
+            "reason": local_job.last.reason,
+            "scheduled_at": instant_text(local_job.last.scheduled_wall_us),
         }
     return {
-        "name": one.job.name,
-        "schedule": one.job.schedule,
-        "disabled": one.job.disabled,
-        "next": instant_text(one.next_wall_us),
-        "next_skip_reason": one.suppressed,
-        "paused": pause_json(one.paused) if one.paused and one.paused.covers(now_us) else None,
-        "running": one.running,
+        "name": local_job.job.name,
+        "schedule": local_job.job.schedule,
+        "disabled": local_job.job.disabled,
+        "next": instant_text(local_job.next_wall_us),
+        "next_skip_reason": local_job.suppressed,
+        "paused": pause_json(local_job.paused) if local_job.paused and local_job.paused.covers(now_us) else None,
+        "running": local_job.running,
         "last_run": last,
-        "unreported": one.unreported,
+        "unreported": local_job.unreported,
     }

@@ -47,17 +47,17 @@ class CountsHandler(Handler):
         """Answers with the counts, by default for the last day in half hours."""
         window, step_us = _parse_query(self.query, self.context.wall_clock_us())
         found = await Counting(self.context.service, self.context.job_cache.last_runs, window, step_us).count()
-        rows: Iterator[CountJson] = ({"from": instant_text(one.from_us), **outcomes([one])} for one in found)
+        rows: Iterator[CountJson] = ({"from": instant_text(count.from_us), **outcomes([count])} for count in found)
         return Listing(batches(rows))
 
 
 def outcomes(counts: Sequence[Count]) -> Outcomes:
     """The sums of several intervals."""
     return {
-        "success": sum(one.success for one in counts),
-        "failed": sum(one.failed for one in counts),
-        "mended": sum(one.resolved for one in counts),
-        "skipped": sum(one.skipped for one in counts),
+        "success": sum(count.success for count in counts),
+        "failed": sum(count.failed for count in counts),
+        "mended": sum(count.resolved for count in counts),
+        "skipped": sum(count.skipped for count in counts),
     }
 
 

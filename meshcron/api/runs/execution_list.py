@@ -92,7 +92,7 @@ def _pages(
 ) -> Iterator[list[ExecutionJson]]:
     some, offset = first, page.start
     while some:
-        yield [execution_json(each, name, output_limit=limit) for each in some]
+        yield [execution_json(execution, name, output_limit=limit) for execution in some]
         offset += len(some)
         some = _slice(read, page, offset)[0] if len(some) == PAGE_ROWS else []
 
@@ -105,7 +105,7 @@ def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> Listing[E
         raise InvalidRequest(
             "_sort", f"supports at most {SORTED_MAX} executions, but there are {total}", "_sort=started_at"
         )
-    shown = [execution_json(each, name, output_limit=limit) for each in found]
+    shown = [execution_json(execution, name, output_limit=limit) for execution in found]
     column: Callable[[ExecutionJson], Any] = itemgetter(page.sort)  # all of one type
     shown.sort(key=column, reverse=page.descending)
     return Listing([shown[page.start : page.end]], total)

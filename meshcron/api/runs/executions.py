@@ -194,7 +194,7 @@ def _status(query: Query) -> Status | None:
     """The stored status that a query asks for. Raises InvalidRequest."""
     if not (given := query.text("status")):
         return None
-    word = fields.choice(*(str(each) for each in Status), WAITING)(given, "status")
+    word = fields.choice(*(str(status) for status in Status), WAITING)(given, "status")
     return Status.ARMED if word == WAITING else Status(word)
 
 
@@ -204,7 +204,7 @@ async def _armed(service: Service, filters: dict[str, object], query: Query, mos
     found: list[Execution] = []
     async for offset in paced(count(0, PAGE_ROWS)):
         some = service.history(filters=filters, offset=offset, limit=PAGE_ROWS)
-        found += [each for each in some if execution_status(each) == word]
+        found += [execution for execution in some if execution_status(execution) == word]
         if len(some) < PAGE_ROWS or len(found) >= most:
             break
     return found[:most]

@@ -111,7 +111,7 @@ class ExecHandler(WaitingHandler):
         job = forms.job_form({**made, "name": f"exec-{_program(command)}{mark}", "schedule": "@manually"})
         wanted = without_counts(job.tags)
         members = self.context.service.cluster.member_views()
-        if not any(has_tags(wanted, each.tags, each.facts) for each in members if each.status != LEFT):
+        if not any(has_tags(wanted, member.tags, member.facts) for member in members if member.status != LEFT):
             asked = ", ".join(f"{key}={value}" for key, value in wanted.items())
             raise InvalidRequest("tags", f"no machine has {printable(asked)}", '"meshcron members" shows their tags')
         if agents := body.get("agents"):

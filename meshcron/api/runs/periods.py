@@ -63,7 +63,7 @@ class TimesHandler(Handler):
         if (digest := self.query.text("env_sha256") or "") and not self.caller.may("operator"):
             raise Forbidden("env_sha256 can confirm the value of a variable, so it needs the role operator")
         until_us = now_us if until_us is None else min(until_us, now_us)
-        return Listing([[_time_json(one) for one in await past_times(service, view, since_us, until_us, digest)]])
+        return Listing([[_time_json(time) for time in await past_times(service, view, since_us, until_us, digest)]])
 
 
 def _time_json(time: PastTime) -> PastTimeJson:
@@ -88,7 +88,9 @@ class ChainHandler(Handler):
     async def get(self, run_id: str) -> Listing[ExecutionJson]:
         service = self.context.service
         found, are_over = await with_descendants(
-            service, run_id, lambda one: is_over(service, one, DISK_SECONDS, self.context.monotonic, self.pause)
+            service,
+            run_id,
+            lambda chain_run_id: is_over(service, chain_run_id, DISK_SECONDS, self.context.monotonic, self.pause),
         )
         self.set_header(OVER_HEADER.name, "true" if are_over else "false")
         return execution_list.of_any_jobs(service, found, 0)

@@ -89,5 +89,8 @@ def _as_of_us(service: Service, run_id: str) -> int:
     Memory comes first, because it may be one write ahead of the disk.
     """
     catalog = service.catalog
-    records: list[Run] = [*catalog.waiting_of(run_id), *(catalog.open[one] for one in catalog.run_open.get(run_id, ()))]
-    return max((as_of_us(one.env) for one in records or service.tables.run_executions(run_id)), default=0)
+    records: list[Run] = [
+        *catalog.waiting_of(run_id),
+        *(catalog.open[execution_id] for execution_id in catalog.run_open.get(run_id, ())),
+    ]
+    return max((as_of_us(record.env) for record in records or service.tables.run_executions(run_id)), default=0)

@@ -107,13 +107,15 @@ class HealthStatsHandler(Handler):
         warnings: list[tuple[JobAttributes, JobStatus]] = []
         codes: list[WarningCodeJson] = []
         async for batch in paced(batches((attrs, statuses.of(attrs)) for attrs in job_cache.jobs())):
-            for attrs, one in batch:
-                is_ok = one.status == "running" and one.result == Status.SUCCESS and not one.problems
-                counts["ok" if is_ok else one.status] += 1
-                if one.is_warning:
-                    warnings.append((attrs, one))
-                if one.warning_code is not None and (is_ok or one.status == "ok"):
-                    codes.append({"name": attrs.job.name, "warning_exit_code": one.warning_code})
+            for attrs, job_status in batch:
+                is_ok = (
+                    job_status.status == "running" and job_status.result == Status.SUCCESS and not job_status.problems
+                )
+                counts["ok" if is_ok else job_status.status] += 1
+                if job_status.is_warning:
+                    warnings.append((attrs, job_status))
+                if job_status.warning_code is not None and (is_ok or job_status.status == "ok"):
+                    codes.append({"name": attrs.job.name, "warning_exit_code": job_status.warning_code})
         warnings.sort(key=lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status)))
         groups = await job_cache.groups.of(warnings)
         in_groups = {name for group in groups for name in group.jobs}
@@ -121,12 +123,12 @@ class HealthStatsHandler(Handler):
             "total": sum(counts.values()),
             "ok": counts.pop("ok"),
             "others": {word: count for word, count in counts.items() if count},
-            "needs_attention": sum(one.needs_attention for _, one in warnings),
+            "needs_attention": sum(job_status.needs_attention for _, job_status in warnings),
             "warnings": len(warnings),
             "urgent": _urgent(warnings),
             "groups": [
                 {"status": status, "exit_code": exit_code, "error": error, "jobs": list(jobs)}
-                for (status, exit_code, error, _), jobs in ((one.cause, one.jobs) for one in groups)
+                for (status, exit_code, error, _), jobs in ((group.cause, group.jobs) for group in groups)
             ],
             "ungrouped": _urgent([pair for pair in warnings if pair[0].job.name not in in_groups]),
             "ok_with_warning": len(codes),
@@ -135,7 +137,7 @@ class HealthStatsHandler(Handler):
 
 
 def _urgent(jobs: list[tuple[JobAttributes, JobStatus]]) -> list[UrgentJobJson]:
-    return [{"name": attrs.job.name, "health": views.health(one)} for attrs, one in jobs[:URGENT_MAX]]
+    return [{"name": attrs.job.name, "health": views.health(job_status)} for attrs, job_status in jobs[:URGENT_MAX]]
 
 
 class StatsHandler(Handler):
@@ -158,13 +160,13 @@ class StatsHandler(Handler):
                 "missed": len(context.job_cache.missing()),
                 "needs_attention": len(context.job_cache.needing_attention()),
             },
-            "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
+            "running": sum(execution.status is Status.RUNNING for execution in service.open_executions()),
             "today": await self._today(now_us),
             "next": self._next(now_us),
             "members": {
                 "total": len(members),
-                "alive": sum(one.status == ALIVE for one in members),
-                "voters": sum(one.voter for one in members),
+                "alive": sum(member.status == ALIVE for member in members),
+                "voters": sum(member.voter for member in members),
             },
             "paused": service.cluster.agent_view().paused,
             "stats": await self._by_day(days, now_us),

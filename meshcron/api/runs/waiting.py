@@ -66,7 +66,7 @@ def result_json(final: Sequence[ExecutionJson]) -> RunResultJson:
         return {"over": False, "status": "running", "exit_code": None}
     attempts = last_attempts(final)
     failure = first_failure(attempts)
-    status = failure["status"] if failure else worst(each["status"] for each in attempts)
+    status = failure["status"] if failure else worst(attempt["status"] for attempt in attempts)
     return {"over": True, "status": status, "exit_code": exit_code(attempts)}
 
 
@@ -78,12 +78,14 @@ def _run_status(job: JobJson, run_id: str, final: Sequence[ExecutionJson]) -> Ex
     """
     needs_each = is_backfill_run(run_id) or any(job.get(key) for key in CONDITION_KEYS)
 
-    def attempt_of(each: ExecutionJson) -> Attempt:
-        is_gap = needs_each and each["status"] == "skipped" and exit_code([each]) != 0
-        return Attempt(each["attempt"], each["node_name"], each["status"], is_gap)
+    def attempt_of(execution: ExecutionJson) -> Attempt:
+        is_gap = needs_each and execution["status"] == "skipped" and exit_code([execution]) != 0
+        return Attempt(execution["attempt"], execution["node_name"], execution["status"], is_gap)
 
-    ended = [each for each in final if each["status"] != WAITING]  # a run is over while a machine has to catch up
-    return worst(each["status"] for each in decisive(ended or final, attempt_of)) if final else "running"
+    ended = [
+        execution for execution in final if execution["status"] != WAITING
+    ]  # a run is over while a machine has to catch up
+    return worst(execution["status"] for execution in decisive(ended or final, attempt_of)) if final else "running"
 
 
 class WaitingHandler(Handler):
@@ -106,7 +108,7 @@ class WaitingHandler(Handler):
             seconds = self.wait_seconds() if method == "POST" else 0.0
         if seconds:
             path, _, query = uri.partition("?")
-            uri = f"{path}?{urlencode([one for one in parse_qsl(query, keep_blank_values=True) if one[0] != 'wait'])}"
+            uri = f"{path}?{urlencode([parameter for parameter in parse_qsl(query, keep_blank_values=True) if parameter[0] != 'wait'])}"
         response = await self.ask(forwarder, to, method, uri)
         if response is None:
             return
@@ -165,7 +167,9 @@ class WaitingHandler(Handler):
             if not await is_over(service, run_id, disk_seconds, self.context.monotonic, self.pause):
                 return []
             with suppress(UnknownExecution):
-                return [execution_json(each, service.job_name(each.uid), "") for each in service.run(run_id)]
+                return [
+                    execution_json(execution, service.job_name(execution.uid), "") for execution in service.run(run_id)
+                ]
         response = await self._read_at_leader(f"/v1/runs/{quote(run_id, safe='')}?output_size_limit=0")
         if response is None:
             raise UnknownExecution(run_id, outcome=service.catalog.outcome_of_deleted(run_id))
