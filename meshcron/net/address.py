@@ -42,8 +42,8 @@ async def resolve_all(host: str) -> list[str]:
     libzmq could resolve names itself, but would block its only I/O thread while doing so.
     """
     found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    found.sort(key=lambda each: each[0] != socket.AF_INET)
-    return list(dict.fromkeys(str(each[4][0]) for each in found))
+    found.sort(key=lambda address_info: address_info[0] != socket.AF_INET)
+    return list(dict.fromkeys(str(address_info[4][0]) for address_info in found))
 
 
 def _parses(host: str, family: int) -> bool:

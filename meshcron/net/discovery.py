@@ -147,7 +147,7 @@ class Discovery:
     async def _start(self) -> None:
         self._local = local_addresses()
         # A dual-stack socket fails if the kernel has no IPv6.
-        versions = IPVersion.All if any(":" in one for one in self._addresses) else IPVersion.V4Only
+        versions = IPVersion.All if any(":" in address for address in self._addresses) else IPVersion.V4Only
         self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=versions)
         await self._zeroconf.zeroconf.async_wait_for_start()
         AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])

@@ -96,29 +96,29 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
         flags = {name: stats[name].flags.split(",") if name in stats else [] for name in interfaces}
         usable = [name for name in interfaces if "up" in flags[name] and "loopback" not in flags[name]]
         usable.sort(key=lambda name: ("running" not in flags[name], name not in routed))
-        found = [one for name in usable for one in interfaces[name]]
-        virtual = {one for name in interfaces if VIRTUAL.match(name) for one in interfaces[name]}
+        found = [address for name in usable for address in interfaces[name]]
+        virtual = {address for name in interfaces if VIRTUAL.match(name) for address in interfaces[name]}
         # An agent of the first release connects only to the first address, and listens only on IPv4.
-        return sorted(found, key=lambda one: (one in virtual, ":" in one.host))
-    by_host = {one.host: one for some in interfaces.values() for one in some}
+        return sorted(found, key=lambda address: (address in virtual, ":" in address.host))
+    by_host = {address.host: address for some in interfaces.values() for address in some}
     chosen: list[OwnAddress] = []
-    for each in names_or_addresses:
-        if each in interfaces:
-            chosen += [one for one in interfaces[each] if ":" not in one.host]
-        elif is_address(each):
-            chosen.append(by_host.get(each, OwnAddress(each)))
+    for name_or_address in names_or_addresses:
+        if name_or_address in interfaces:
+            chosen += [address for address in interfaces[name_or_address] if ":" not in address.host]
+        elif is_address(name_or_address):
+            chosen.append(by_host.get(name_or_address, OwnAddress(name_or_address)))
     return list(dict.fromkeys(chosen))
 
 
 def interface_addresses(names_or_addresses: Sequence[str]) -> list[str]:
     """Like `own_addresses`, but return only the IP addresses, without duplicates."""
-    return list(dict.fromkeys(one.host for one in own_addresses(names_or_addresses)))
+    return list(dict.fromkeys(address.host for address in own_addresses(names_or_addresses)))
 
 
 def local_addresses() -> frozenset[str]:
     """Return the addresses of all interfaces, including those that the agent does not use."""
     try:
-        return frozenset(one.host for some in _addresses_by_interface().values() for one in some)
+        return frozenset(address.host for some in _addresses_by_interface().values() for address in some)
     except OSError:  # a sandbox may forbid the query
         return frozenset()
 
@@ -139,9 +139,11 @@ def _addresses_by_interface() -> dict[str, list[OwnAddress]]:
     useless = _unusable_ipv6()
     return {
         name: [
-            OwnAddress(one.address, numbers.get(name, 0))
-            for one in some
-            if one.family in {socket.AF_INET, socket.AF_INET6} and "%" not in one.address and one.address not in useless
+            OwnAddress(address.address, numbers.get(name, 0))
+            for address in some
+            if address.family in {socket.AF_INET, socket.AF_INET6}
+            and "%" not in address.address
+            and address.address not in useless
         ]
         for name, some in psutil.net_if_addrs().items()
     }

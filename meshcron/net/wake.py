@@ -46,9 +46,13 @@ def own_links() -> list[Link]:
         flags = set(stats[name].flags.split(",")) if name in stats else set()
         if VIRTUAL.match(name) or not flags >= {"up", "broadcast"}:
             continue
-        own = [one.address for one in addresses if one.family == psutil.AF_LINK]
+        own = [address.address for address in addresses if address.family == psutil.AF_LINK]
         macs = tuple(dict.fromkeys(filter(_MAC.fullmatch, _cards_below(DEVICES / name) or own)))
-        ipv4 = (IPv4Interface(f"{one.address}/{one.netmask}") for one in addresses if one.family == socket.AF_INET)
+        ipv4 = (
+            IPv4Interface(f"{address.address}/{address.netmask}")
+            for address in addresses
+            if address.family == socket.AF_INET
+        )
         links += [Link(address, macs) for address in ipv4 if macs and address.network.prefixlen <= PREFIX_MAX]
     return links
 
