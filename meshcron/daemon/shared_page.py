@@ -148,7 +148,11 @@ def _alternative_name(host: str) -> str:
 
 def _self_signed(name: str, hosts: Iterable[str]) -> str:
     """A new private key and its certificate, as PEM. Raises StartRefused."""
-    label = "".join(one for one in name.partition(".")[0] if one.isascii() and (one.isalnum() or one == "-"))[:50]
+    label = "".join(
+        character
+        for character in name.partition(".")[0]
+        if character.isascii() and (character.isalnum() or character == "-")
+    )[:50]
     label = label or "meshcron"
     names = ",".join(sorted({f"DNS:{label}", f"DNS:{label}.local", *map(_alternative_name, hosts)}))
     command = [

@@ -143,9 +143,9 @@ def machine_names(name: str) -> set[str]:
     """
     first = name.partition(".")[0]
     names = {name, first, f"{name}.local", f"{first}.local"}
-    for one in tuple(names):
+    for host_name in tuple(names):
         with suppress(UnicodeError):
-            names.add(one.encode("idna").decode())
+            names.add(host_name.encode("idna").decode())
     return names
 
 
