@@ -116,7 +116,7 @@ def _valid(shape: Shape, found: list[tuple[Any, ...]]) -> list[tuple[SqlValue, .
     except (msgspec.MsgspecError, ValueError):
         if len(found) == 1:
             return []
-        return [values for one in found for values in _valid(shape, [one])]
+        return [values for columns in found for values in _valid(shape, [columns])]
 
 
 WORK_DIRECTORY = "salvage.work"

@@ -71,12 +71,12 @@ def execution_values(execution: Execution) -> tuple[SqlValue, ...]:
 def executions_from(found: Iterable[Sequence[Any]]) -> list[Execution]:
     """Convert column values into executions. Raises msgspec.ValidationError, msgspec.DecodeError."""
     named = [dict(zip(_COLUMN_FIELDS, values, strict=True)) for values in found]
-    for one in named:
-        if one["env"] is not None:
-            one["env"] = _env(one["env"])
-            if isinstance(one["env"], tuple):
-                one["env"], packed = one["env"]
-                one |= {name: packed[name] for name in _PACKED if name in packed}
+    for fields in named:
+        if fields["env"] is not None:
+            fields["env"] = _env(fields["env"])
+            if isinstance(fields["env"], tuple):
+                fields["env"], packed = fields["env"]
+                fields |= {name: packed[name] for name in _PACKED if name in packed}
     return msgspec.convert(named, list[Execution], strict=False)
 
 
@@ -145,12 +145,12 @@ def _token_values(token: Token) -> tuple[SqlValue, ...]:
 
 def _tokens(found: Iterable[Sequence[Any]]) -> list[TokenRow]:
     named = [dict(zip(_TOKEN_COLUMNS, values, strict=True)) for values in found]
-    for one in named:
-        if isinstance(one["sha256"], str) and _JOBS in one["sha256"]:
-            one["sha256"], _, uids = one["sha256"].partition(_JOBS)
-            one["jobs"] = uids.split()
-        if isinstance(one["sha256"], str) and _PARENT in one["sha256"]:
-            one["sha256"], _, one["parent"] = one["sha256"].partition(_PARENT)
+    for fields in named:
+        if isinstance(fields["sha256"], str) and _JOBS in fields["sha256"]:
+            fields["sha256"], _, uids = fields["sha256"].partition(_JOBS)
+            fields["jobs"] = uids.split()
+        if isinstance(fields["sha256"], str) and _PARENT in fields["sha256"]:
+            fields["sha256"], _, fields["parent"] = fields["sha256"].partition(_PARENT)
     return [TokenRow(token) for token in msgspec.convert(named, list[Token], strict=False)]
 
 

@@ -184,10 +184,10 @@ def _holds_anything(file: BinaryIO) -> bool:
 def _checksum(words: tuple[int, ...], before: tuple[int, int]) -> tuple[int, int]:
     """Compute SQLite's WAL checksum over an even number of 32-bit words, continuing from `before`."""
     first, second = before
-    each = iter(words)
-    for one, other in zip(each, each, strict=True):
-        first = (first + one + second) & _WORD_MASK
-        second = (second + other + first) & _WORD_MASK
+    remaining_words = iter(words)
+    for first_word, second_word in zip(remaining_words, remaining_words, strict=True):
+        first = (first + first_word + second) & _WORD_MASK
+        second = (second + second_word + first) & _WORD_MASK
     return first, second
 
 
