@@ -427,7 +427,7 @@ class Config:
     def _refuse_shared_ports(self) -> None:
         taken: dict[int, str] = {}
         ports = {"gate_port": self.gate_port, "mesh_port": self.mesh_port, "pub_port": self.pub_port}
-        for name, number in (ports | {name: one.port for name, one in self.listeners.items()}).items():
+        for name, number in (ports | {name: address.port for name, address in self.listeners.items()}).items():
             if number and number in taken:
                 why = f"port {number} is already used by {taken[number]}"
                 raise InvalidRequest(name, why, "choose another port, or 0 for any free port")

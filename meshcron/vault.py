@@ -50,7 +50,7 @@ class Vault:
     def __init__(self, key: bytes, older: Iterable[bytes] = ()) -> None:
         """`key` is 32 bytes derived from the cluster key with LABEL. `older` are retired keys, used only to decrypt."""
         self._key = key
-        self._keys = {_name_of(one): one for one in (*older, key)}
+        self._keys = {_name_of(vault_key): vault_key for vault_key in (*older, key)}
         self.name = _name_of(key)
         """An identifier of the key that reveals nothing about it."""
 
