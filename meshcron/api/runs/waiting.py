@@ -82,9 +82,8 @@ def _run_status(job: JobJson, run_id: str, final: Sequence[ExecutionJson]) -> Ex
         is_gap = needs_each and execution["status"] == "skipped" and exit_code([execution]) != 0
         return Attempt(execution["attempt"], execution["node_name"], execution["status"], is_gap)
 
-    ended = [
-        execution for execution in final if execution["status"] != WAITING
-    ]  # a run is over while a machine has to catch up
+    # A run is over while a machine has to catch up.
+    ended = [execution for execution in final if execution["status"] != WAITING]
     return worst(execution["status"] for execution in decisive(ended or final, attempt_of)) if final else "running"
 
 
@@ -108,7 +107,8 @@ class WaitingHandler(Handler):
             seconds = self.wait_seconds() if method == "POST" else 0.0
         if seconds:
             path, _, query = uri.partition("?")
-            uri = f"{path}?{urlencode([parameter for parameter in parse_qsl(query, keep_blank_values=True) if parameter[0] != 'wait'])}"
+            kept = [parameter for parameter in parse_qsl(query, keep_blank_values=True) if parameter[0] != "wait"]
+            uri = f"{path}?{urlencode(kept)}"
         response = await self.ask(forwarder, to, method, uri)
         if response is None:
             return

@@ -105,9 +105,8 @@ def _check(event: Event) -> None:
     for name, message in event.errors:
         if name in DATE_PROPERTIES:
             raise ValueError(f"{name} is invalid: {message}")
-        if not name and any(
-            f"'{property_name}" in message.upper() for property_name in DATE_PROPERTIES
-        ):  # the message quotes the line
+        # The message quotes the line.
+        if not name and any(f"'{property_name}" in message.upper() for property_name in DATE_PROPERTIES):
             raise ValueError(message)
     for name in ("DTSTART", "DTEND", "DURATION"):
         if len(_all(event, name)) > 1:
