@@ -33,7 +33,7 @@ class ClusterLog:
         self._names = self._members()
 
     def _members(self) -> dict[str, str]:
-        names = {one.node_id: one.name for one in self._known.roster()}
+        names = {member.node_id: member.name for member in self._known.roster()}
         return names if self._node_id in names else {}
 
     def leader_is(self, leader: str, turn: Turn) -> None:

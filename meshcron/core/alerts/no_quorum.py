@@ -88,7 +88,7 @@ class NoQuorum:
             # A replica of lower rank sends later, as a fallback in case the others cannot reach a receiver.
             own = _rank(self._settings.facts, self._settings.priority, self._settings.node_id)
             others = (beat.profile for beat in peers)
-            place = sum(_rank(one.facts, one.priority, one.node_id) > own for one in others)
+            place = sum(_rank(profile.facts, profile.priority, profile.node_id) > own for profile in others)
             unseen = sum(rank > own for rank in self._ranks_out_of_reach(turn.now))
             if now_us - self._since_boot_us >= (1 + place) * self._settings.down_after_us + unseen * OUT_OF_REACH_US:
                 self._send(turn)
@@ -101,14 +101,16 @@ class NoQuorum:
 
     def _peers(self, now: Instant) -> list[Heartbeat]:
         """Return the last heartbeats of the other replicas that are online."""
-        heard = (one for one in sorted(self._known.log_holders()) if self._ring.is_heard(one, now.boot_us))
-        return [beat for one in heard if (beat := self._ring.beat_of(one))]
+        heard = (node_id for node_id in sorted(self._known.log_holders()) if self._ring.is_heard(node_id, now.boot_us))
+        return [beat for node_id in heard if (beat := self._ring.beat_of(node_id))]
 
     def _is_expected(self, now: Instant) -> bool:
         """Whether this machine has `sometimes_offline`, and either is away or can have no leader that is always on."""
         if not is_sometimes_offline(self._settings.facts):
             return False
-        candidates = (one for one in self._known.roster() if one.can_vote and one.node_id != self._settings.node_id)
+        candidates = (
+            member for member in self._known.roster() if member.can_vote and member.node_id != self._settings.node_id
+        )
         return self._known.is_away(now) or all(map(self._is_sometimes_offline, candidates))
 
     def _is_sometimes_offline(self, member: MemberInfo) -> bool:
@@ -134,9 +136,13 @@ class NoQuorum:
 
     def _compose(self, receiver: str, now: Instant) -> OutageDelivery:
         unknown = self._known.out_of_reach(now)
-        staying = (one for one in self._known.roster() if not one.leaving and (one.voter or one.node_id not in unknown))
-        listed = sorted(staying, key=lambda one: (not one.voter, one.name))
-        offline = tuple(one.name for one in listed if not self._known.is_heard(one.node_id, now))[:NAMES_MAX]
+        staying = (
+            member
+            for member in self._known.roster()
+            if not member.leaving and (member.voter or member.node_id not in unknown)
+        )
+        listed = sorted(staying, key=lambda member: (not member.voter, member.name))
+        offline = tuple(member.name for member in listed if not self._known.is_heard(member.node_id, now))[:NAMES_MAX]
         since_wall_us = now.wall_us - (now.boot_us - self._since_boot_us)
         outage = self._outages.open or Outage(
             number=max(since_wall_us, self._state.outage_closed + 1),
@@ -147,7 +153,9 @@ class NoQuorum:
         notice = Notice(event="no_quorum", job="", agent=self._settings.name, at_wall_us=since_wall_us, offline=offline)
         if self._settings.ledger == "etcd":
             notice = replace(notice, reason=ON_ETCD)
-        elif any(one.voter and one.name in offline and not self._is_sometimes_offline(one) for one in listed):
+        elif any(
+            member.voter and member.name in offline and not self._is_sometimes_offline(member) for member in listed
+        ):
             notice = replace(notice, reason=f"{SWITCHED_OFF_VOTERS}.")
         identity = f"{self._settings.node_id}|{receiver}|{now.wall_us}"
         id_ = hashlib.sha256(identity.encode()).hexdigest()[:32]
@@ -158,7 +166,7 @@ class NoQuorum:
 
     def delivered(self, message: str, result: SendResult, turn: Turn) -> None:
         """Handle the result of a delivery attempt. A failed delivery is retried for as long as there is no leader."""
-        sending = next((one for one in self._sending.values() if one.message.id == message), None)
+        sending = next((delivery for delivery in self._sending.values() if delivery.message.id == message), None)
         if sending is None:
             return
         if not result.error or result.is_partial or result.is_final:
