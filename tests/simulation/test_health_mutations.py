@@ -188,7 +188,7 @@ MUTATIONS = (
         "receivers hear of an overdue job",
         Notifications,
         "job_overdue",
-        'if "missed" in one.on:',
+        'if "missed" in subscription.on:',
         "if False:",
         a_run_hangs,
         "^39: backup is overdue on server .* has not heard",

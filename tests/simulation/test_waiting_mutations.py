@@ -185,7 +185,7 @@ MUTATIONS = (
         "a reboot waits for the runs that need its machine",
         State,
         "uses_of",
-        " or (one.uid, one.revision) in needing",
+        " or (execution.uid, execution.revision) in needing",
         "",
         a_reboot_is_due_while_a_backup_needs_the_machine,
         "^38: nas reboots while .* on laptop uses it",

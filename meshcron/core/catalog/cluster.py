@@ -88,9 +88,9 @@ class Cluster:
             self._lose_pending(run)  # before members are removed, so that the records have their names
         for join in [self._state.joins[uid] for uid in sorted(self._state.unpaired)]:
             self._context.add_pending(replace(join, arrivals=()))
-            for one in (join.arrivals or ())[-1:]:  # a lost entry may have paired it, and started the job
-                self._context.add_pending(one.run)
-                self._lose_pending(one.run)
+            for arrival in (join.arrivals or ())[-1:]:  # a lost entry may have paired it, and started the job
+                self._context.add_pending(arrival.run)
+                self._lose_pending(arrival.run)
         self._record_origin(entry.member)
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
@@ -130,9 +130,9 @@ class Cluster:
         if old:
             self._context.rows += assigned_tags.rename(self._state, old.name, member.name)
         self._state.last_number = max(self._state.last_number, member.number)
-        others = [one for one in self._state.members.values() if one.node_id != member.node_id]
-        gone = tuple(sorted(one.node_id for one in others if one.can_vote or one.name == member.name))
-        self._state.members = {one.number: one for one in [member, *others] if one.node_id not in gone}
+        others = [other for other in self._state.members.values() if other.node_id != member.node_id]
+        gone = tuple(sorted(other.node_id for other in others if other.can_vote or other.name == member.name))
+        self._state.members = {known.number: known for known in [member, *others] if known.node_id not in gone}
         self._context.rows += [
             MemberRow(member),
             MetaRow("number", str(self._state.last_number)),
@@ -175,10 +175,10 @@ class Cluster:
         """Remove all expired devices, and the parent's oldest device if it has too many."""
         if self._state.token_by_hash(parent) is None:
             raise Conflict("token", "the token of this session was revoked", "sign in again")
-        self._context.drop_tokens(lambda one: bool(one.parent) and one.expires_wall_us <= device.created_wall_us)
-        siblings = [one.id for one in self._state.tokens() if one.parent == parent]
+        self._context.drop_tokens(lambda token: bool(token.parent) and token.expires_wall_us <= device.created_wall_us)
+        siblings = [token.id for token in self._state.tokens() if token.parent == parent]
         oldest = siblings[: 1 - DEVICES_PER_TOKEN_MAX]
-        self._context.drop_tokens(lambda one: one.id in oldest)
+        self._context.drop_tokens(lambda token: token.id in oldest)
 
     def device_renew(self, entry: entries.DeviceRenew) -> Token:
         """Postpone the expiry of a device. Raises NotFound."""
@@ -191,14 +191,14 @@ class Cluster:
         return device
 
     def _drop_devices(self) -> None:
-        self._context.drop_tokens(lambda one: bool(one.parent))
+        self._context.drop_tokens(lambda token: bool(token.parent))
 
     def token_revoke(self, entry: entries.TokenRevoke) -> object:
         """Remove an API token and its devices. Raises NotFound."""
         token = self._state.token_map.get(entry.id)
         if token is None:
             raise NotFound("token", entry.id)
-        self._context.drop_tokens(lambda one: one.id == entry.id)
+        self._context.drop_tokens(lambda token: token.id == entry.id)
         return token
 
     def resource_put(self, entry: entries.ResourcePut) -> Resource:
@@ -233,10 +233,10 @@ class Cluster:
 
     def _drop_invitations(self, expired_by_wall_us: int | None = None) -> None:
         """Remove the invitations that have expired by `expired_by_wall_us`. If that is None, remove all invitations."""
-        for (kind, name), one in sorted(self._state.resources.items()):
+        for (kind, name), resource in sorted(self._state.resources.items()):
             if kind != "invitation":
                 continue
-            if expired_by_wall_us is None or invitation_of(one).expires_wall_us <= expired_by_wall_us:
+            if expired_by_wall_us is None or invitation_of(resource).expires_wall_us <= expired_by_wall_us:
                 del self._state.resources[kind, name]
                 self._context.rows.append(Drop("meta", (resource_key(kind, name),)))
 

@@ -190,9 +190,9 @@ class EntryContext:
             del self.state.token_map[token.id]
             self.rows.append(Drop("tokens", (token.id,)))
 
-    def describe(self, one: Described) -> None:
-        self.state.described[one.number] = one
-        self.rows.append(MetaRow(description_key(one.number), json_text(one)))
+    def describe(self, described: Described) -> None:
+        self.state.described[described.number] = described
+        self.rows.append(MetaRow(description_key(described.number), json_text(described)))
 
     def drop_descriptions(self) -> None:
         """Delete the stored tags, host attributes and wake-ups of agents that are no longer members."""
@@ -241,8 +241,8 @@ class EntryContext:
         """Note that the machine `new` takes over the part of `old` in a run, so that its result replaces a loss."""
         run = self.state.progress.get(run_id)
         if run and old != new and self.state.protocol >= Change.MOVED_LOSSES:
-            lost = tuple(new if one == old else one for one in run.lost)
-            node_ids = tuple(new if one == old else one for one in run.node_ids)
+            lost = tuple(new if node_id == old else node_id for node_id in run.lost)
+            node_ids = tuple(new if node_id == old else node_id for node_id in run.node_ids)
             self.add_pending(replace(run, lost=lost, node_ids=node_ids))
 
     def number_after(self, run: WaitingRun | None) -> int:
@@ -354,8 +354,8 @@ class EntryContext:
         """Whether an outcome counts for its job's status. A run for a past time must not hide a later problem."""
         if not self.state.is_for_past(final):
             return True
-        problems = (one for record in self.state.health.of(final.uid) for one in record.problems)
-        return not final.is_backfill and all(self._precedes(one, final) for one in problems)
+        problems = (problem for record in self.state.health.of(final.uid) for problem in record.problems)
+        return not final.is_backfill and all(self._precedes(problem, final) for problem in problems)
 
     def _precedes(self, problem: Problem, final: Execution) -> bool:
         """Whether a problem is no later than a run for a past time. A plain manual run is for no particular time."""
@@ -371,7 +371,7 @@ class EntryContext:
             return False
         if (reason := reason_of(skip.reason)) is not Reason.OVERLAP:
             return reason in (Reason.PAUSED, Reason.BLACKOUT, Reason.CALENDAR)
-        return not any(is_manual_run(one.run_id) for one in self.state.unfinished(state))
+        return not any(is_manual_run(run.run_id) for run in self.state.unfinished(state))
 
     def _count(self, state: JobState, final: Execution, origin: Origin) -> Execution | None:
         """Update the job's counters. If `final` is a retry that was given up, count and return the failed attempt."""

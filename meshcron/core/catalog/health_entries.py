@@ -61,7 +61,7 @@ class HealthEntries:
         )
 
     def derived(self, entry: entries.ProblemsDerived) -> object:
-        node_ids = {one.name: one.node_id for one in self._state.members.values()}
+        node_ids = {member.name: member.node_id for member in self._state.members.values()}
         for uid, problem in entry.items:
             if job := self._state.jobs.get(uid):
                 self._records.derived(job, node_ids.get(problem.machine, ""), problem)
@@ -73,8 +73,8 @@ class HealthEntries:
         """Follow an entry that was just applied, whatever it has changed."""
         state, context = self._state, self._context
         if isinstance(entry, entries.MemberTags):
-            members = (state.members.get(one.number) for one in entry.items)
-            self._records.members_changed(one.node_id for one in members if one)
+            members = (state.members.get(described.number) for described in entry.items)
+            self._records.members_changed(member.node_id for member in members if member)
         elif state.roster_index == context.index:
             self._records.members_changed(self._changed_machines(entry))
         for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():
@@ -85,7 +85,9 @@ class HealthEntries:
         if state.health.runs and context.applied.closed:
             context.rows += forget_ended(state)
         if state.health.attempts:
-            self._records.forget_attempts(context.given_up.union(one.run_id for one in context.applied.closed))
+            self._records.forget_attempts(
+                context.given_up.union(execution.run_id for execution in context.applied.closed)
+            )
 
     def _changed_machines(self, entry: entries.Entry) -> set[str]:
         """Return the node ids of the machines whose records need a review after an entry has changed the members."""

@@ -172,8 +172,8 @@ class Jobs:
         for run_id, state in sorted(succeeded.items()) if self._state.protocol >= Change.ONE_SHOTS else ():
             if state.uid not in self._state.jobs:
                 schedule = state.job.schedule if state.job.runs_once else ""
-                one = Finished(self._context.index, run_id, state.job.name, schedule, state.cursor_wall_us)
-                self._context.rows += self._state.finished.add(one)
+                finished = Finished(self._context.index, run_id, state.job.name, schedule, state.cursor_wall_us)
+                self._context.rows += self._state.finished.add(finished)
 
     def _named_open(self, state: JobState) -> tuple[str, ...]:
         return tuple(sorted(self._state.open[id_].public_id for id_ in state.open_ids)[:OPEN_NAMED_MAX])

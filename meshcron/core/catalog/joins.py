@@ -33,7 +33,7 @@ def take_arrival(context: EntryContext, entry: Paired) -> Arrival:
     join = context.state.joins.get(entry.uid)
     if not (join and join.arrivals and join.arrivals[0].run.run_id == entry.run_id):
         raise DecideAgain("the run was paired or dropped meanwhile")
-    kept = (one for at, one in enumerate(join.runs or ()) if at not in entry.dropped)
+    kept = (run for at, run in enumerate(join.runs or ()) if at not in entry.dropped)
     context.add_pending(replace(join, parents=(), round=None, arrivals=join.arrivals[1:], runs=(*kept, *entry.added)))
     return join.arrivals[0]
 

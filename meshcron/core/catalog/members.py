@@ -78,13 +78,17 @@ class Members:
         """Add or update a member. Raises Conflict or DecideAgain."""
         member = entry.member
         old = self._state.members.get(member.number)
-        by_node = next((one for one in self._state.members.values() if one.node_id == member.node_id), None)
-        named = next((one for one in self._state.members.values() if one.name == member.name), None)
+        by_node = next((known for known in self._state.members.values() if known.node_id == member.node_id), None)
+        named = next((known for known in self._state.members.values() if known.name == member.name), None)
         if self._state.dissolved or (old and old.node_id != member.node_id):
             raise DecideAgain("the number is taken")
         if by_node and (by_node.number != member.number or by_node.public_key != member.public_key):
             raise Conflict("node_id", "a node id never changes its number or key", "start with an empty data directory")
-        if any(one.public_key == member.public_key != "" for one in self._state.members.values() if one is not by_node):
+        if any(
+            known.public_key == member.public_key != ""
+            for known in self._state.members.values()
+            if known is not by_node
+        ):
             raise Conflict("public_key", "another member has this key", "start with an empty data directory")
         member = replace(member, voter=old.voter if old else False, started=old.started if old else 0)
         was, becomes = standing(old), standing(member)
@@ -136,9 +140,9 @@ class Members:
 
     def describe(self, entry: entries.MemberTags) -> object:
         """Store the reported tags and host attributes of members. Agents that are no longer members are ignored."""
-        for one in entry.items:
-            if one.number in self._state.members:
-                self._context.describe(one)
+        for described in entry.items:
+            if described.number in self._state.members:
+                self._context.describe(described)
         return None
 
     def assign_tags(self, entry: entries.TagsAssigned) -> Member:
@@ -163,7 +167,7 @@ class Members:
         for item in items:
             self._context.rows += self._state.wakes.put(item)
         first, senders = members[items[0].wake.number], filter(None, map(members.get, items[0].senders))
-        return WakeResponse(first.name, first.node_id, tuple(sorted(one.name for one in senders)))
+        return WakeResponse(first.name, first.node_id, tuple(sorted(sender.name for sender in senders)))
 
     def started(self, entry: entries.MemberStarted) -> object:
         """Record that a member has booted, and create waiting runs of its `@reboot` jobs. Raises DecideAgain."""
@@ -223,7 +227,7 @@ class Members:
         self._context.drop_tokens_of(frozenset({member.node_id}))
         self._context.drop_descriptions()
         self._context.roster_changed()
-        open_there = sorted(id_ for id_, one in self._state.open.items() if one.node_id == member.node_id)
+        open_there = sorted(id_ for id_, execution in self._state.open.items() if execution.node_id == member.node_id)
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="its agent was removed") for id_ in open_there)
         self._outcomes.results(entries.Results(cluster_us, items))
 

@@ -168,10 +168,10 @@ def open_run(runs: list[Execution], ping: Ping) -> Execution | None:
 
     So a start ping that is sent twice opens one run. Any other ping without `rid` falls back to the newest run.
     """
-    same = [one for one in runs if (one.env or {}).get(RID, "") == ping.rid]
+    same = [run for run in runs if (run.env or {}).get(RID, "") == ping.rid]
     if same or ping.rid or ping.signal == "start":
         return same[0] if same else None
-    return max(runs, key=lambda one: one.index, default=None)
+    return max(runs, key=lambda run: run.index, default=None)
 
 
 def _reported(state: JobState, run: Execution, entry: entries.Pinged) -> ResultItem:

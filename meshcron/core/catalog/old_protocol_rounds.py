@@ -71,7 +71,9 @@ class OldProtocolRounds:
         """Return the time of a stopped parent's run that has started, and can still end in this round; 0 = none."""
         parent = self._state.named(name) if self._state.protocol >= Change.ENABLED_PARENTS else None
         running = self._state.live_running(parent) if parent else []
-        return max((logical_in(one.env) for one in running if not is_manual_run(one.run_id)), default=0)
+        return max(
+            (logical_in(execution.env) for execution in running if not is_manual_run(execution.run_id)), default=0
+        )
 
     def _disabled_tick_us(self, name: str) -> int:
         """Return the first scheduled time that a disabled parent loses; 0 = unknown, or it is not disabled."""

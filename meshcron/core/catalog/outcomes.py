@@ -114,7 +114,9 @@ class Outcomes:
             state.recorded += 1
         self._context.rows += [state.state_row() for state in states.values()]
         if not self._state.has_one_waiting_model:  # otherwise the outcome of the whole run decides (catalog.py)
-            self.end_ephemeral(one for one in states.values() if one.last_status == Status.SUCCESS.value)
+            self.end_ephemeral(
+                job_state for job_state in states.values() if job_state.last_status == Status.SUCCESS.value
+            )
         return None
 
     def _follow_up(
@@ -162,12 +164,14 @@ class Outcomes:
     def end_ephemeral(self, succeeded: Iterable[JobState]) -> None:
         """Delete those of the jobs that are ephemeral, and have no unfinished run and no child jobs."""
         state = self._state
-        for one in succeeded:
-            if not one.job.ephemeral or one.uid not in state.jobs or state.children.get(one.job.name):
+        for job_state in succeeded:
+            if not job_state.job.ephemeral or job_state.uid not in state.jobs or state.children.get(job_state.job.name):
                 continue
-            is_pending = state.has_one_waiting_model and any(run.has_machine for run in state.waiting_for(one.uid))
-            if not (is_pending or one.open_ids or state.is_busy(one)):
-                self._jobs.delete(entries.JobDelete(one.uid, one.revision))
+            is_pending = state.has_one_waiting_model and any(
+                run.has_machine for run in state.waiting_for(job_state.uid)
+            )
+            if not (is_pending or job_state.open_ids or state.is_busy(job_state)):
+                self._jobs.delete(entries.JobDelete(job_state.uid, job_state.revision))
 
     def _drop_unnamed_revision(self, state: JobState, revision: int) -> None:
         if revision == state.revision or (state.uid, revision) not in self._state.revisions:

@@ -78,7 +78,7 @@ class Pauses:
             self._drop_part("")
         if self._state.is_drill:
             self._state.is_drill = False
-            self._state.receivers = receivers_of(one for _, one in sorted(self._state.resources.items()))
+            self._state.receivers = receivers_of(resource for _, resource in sorted(self._state.resources.items()))
             self._context.rows.append(Drop("meta", (DRILL,)))
         self._write_pauses()
 
@@ -122,7 +122,7 @@ class Pauses:
         if not self._state.pauses:
             return ()
         first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)
-        return tuple(one for one in self._state.pauses if one[1] >= first)[-PAUSES_MAX:]
+        return tuple(pause for pause in self._state.pauses if pause[1] >= first)[-PAUSES_MAX:]
 
     def _write_pauses(self) -> None:
         instants = " ".join(f"{since} {until}" for since, until in self._state.pauses)

@@ -24,7 +24,7 @@ def is_stopped(state: State, parent: JobState, wall_us: int) -> bool:
     has_run = any(state.live_open(parent)) or any(not run.is_backfill for run in state.waiting_for(parent.uid))
     if not has_run:
         return True
-    longest_us = max(grace_us(parent.job, one) for one in judged_records(state, parent))
+    longest_us = max(grace_us(parent.job, record) for record in judged_records(state, parent))
     return wall_us > parent.job.expires_at_wall_us + longest_us
 
 
@@ -32,11 +32,11 @@ def next_run_us(state: State, job: JobState) -> int:
     """Return a job's next scheduled time; without one, the latest among the jobs that it waits for. 0 = unknown."""
     latest_us, unvisited, seen = 0, [job], {job.uid}
     while unvisited:
-        one = unvisited.pop()
-        if one.next_wall_us:
-            latest_us = max(latest_us, one.next_wall_us)
+        ancestor = unvisited.pop()
+        if ancestor.next_wall_us:
+            latest_us = max(latest_us, ancestor.next_wall_us)
             continue
-        for parent in filter(None, map(state.named, one.job.parent_jobs)):
+        for parent in filter(None, map(state.named, ancestor.job.parent_jobs)):
             if parent.uid not in seen:
                 seen.add(parent.uid)
                 unvisited.append(parent)
@@ -50,7 +50,9 @@ def loses_round(state: State, child: JobState, parent: JobState, wall_us: int) -
     """
     if child.job.when == "failure" or has_own_schedule(child.job, child.next_wall_us):
         return False
-    counted = (one for record in judged_records(state, child) for one in record.triggers if one <= wall_us)
+    counted = (
+        trigger_us for record in judged_records(state, child) for trigger_us in record.triggers if trigger_us <= wall_us
+    )
     counted_us = max(counted, default=0)  # a daily run counts once, and not again with each run of an hourly parent
     round_end_us, is_waiting = max(wall_us + 1, next_run_us(state, parent)), False
     for name in set(child.job.parent_jobs) - {parent.job.name}:

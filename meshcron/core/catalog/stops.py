@@ -60,10 +60,10 @@ class Stops:
         No earlier run will delete the job, whenever its result arrives.
         """
         context, runs, reason = self._context, self._state.unfinished(state), RESCHEDULED + state.job.schedule
-        stored = (one for one in self._state.pending_for(state.uid) if isinstance(one, Progress))
-        for progress in {one.run_id: one for one in (*stored, *map(context.progress_of, runs))}.values():
+        stored = (pending for pending in self._state.pending_for(state.uid) if isinstance(pending, Progress))
+        for progress in {progress.run_id: progress for progress in (*stored, *map(context.progress_of, runs))}.values():
             context.add_pending(replace(progress, is_outdated=True))
-        for run in (one for one in runs if is_scheduled_run(one.run_id)):
+        for run in (run for run in runs if is_scheduled_run(run.run_id)):
             if isinstance(run, WaitingRun):
                 self._cancel(state, run, reason=reason)
             elif run.status is Status.ARMED and not run.stop:
@@ -84,6 +84,6 @@ class Stops:
         for row in pending:
             if state := self._state.job_state(row.uid):
                 self._cancel(state, row)
-        of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in pending)
+        of_runs = *entry.run_ids, *(execution.run_id for execution in found), *(row.run_id for row in pending)
         public_ids = tuple(execution.public_id for execution in found)
         return StopResponse(next(iter(of_runs), ""), public_ids)

@@ -51,7 +51,7 @@ MISTAKES = {
         "catalog/outcomes.py", "rerun is not None and (final.status is Status.SUCCESS or", "rerun is not None and ("
     ),
     "an ephemeral job is deleted before a machine catches up": Mistake(
-        "catalog/outcomes.py", "is_pending or one.open_ids or", "one.open_ids or"
+        "catalog/outcomes.py", "is_pending or job_state.open_ids or", "job_state.open_ids or"
     ),
     "the last machine decides for a child": Mistake(
         "catalog/children.py",
@@ -62,7 +62,7 @@ MISTAKES = {
         "catalog/children.py", "(not run.reported or is_corrected)", "not run.reported"
     ),
     "a disabled child is triggered": Mistake(
-        "catalog/children.py", "self._children(state) if not one.job.disabled)", "self._children(state))"
+        "catalog/children.py", "self._children(state) if not child.job.disabled)", "self._children(state))"
     ),
     "one parent completes a round": Mistake(
         "leader/scheduling/pairing.py", " and chosen.keys() == self.roots.keys()", ""
@@ -75,7 +75,7 @@ MISTAKES = {
         "catalog/waiting/checks.py", 'item.kind == "ended" and item.success', 'item.kind == "ended"'
     ),
     "a success hides the failure of another machine": Mistake(
-        "catalog/health/outcomes.py", "if is_elsewhere and (is_open or one.run_id == final.run_id):", "if False:"
+        "catalog/health/outcomes.py", "if is_elsewhere and (is_open or problem.run_id == final.run_id):", "if False:"
     ),
     "a late report starts no child": Mistake(
         "catalog/standalone/reports.py", "if is_old and report.number >= some.newest_result:", "if False:"

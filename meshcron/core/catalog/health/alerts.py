@@ -89,7 +89,9 @@ class OverdueAlerts:
     def started(self, job: JobState, execution: Execution) -> None:
         """End an acknowledgment that no run in the way has held."""
         for health in self._overdue_records(job, execution):
-            others = (one for one in open_runs.running(self._state, job, health.node_id) if one.id != execution.id)
+            others = (
+                other for other in open_runs.running(self._state, job, health.node_id) if other.id != execution.id
+            )
             if is_alert_acknowledged(job.job, health) and not any(others):
                 self._count_again(health, execution)
 
@@ -107,13 +109,13 @@ class OverdueAlerts:
         if not self._state.judges_open_runs or execution.is_backfill:
             return []
         found = (self._state.health.get(job.uid, node_id) for node_id in (WHOLE_JOB, execution.node_id))
-        return [current(self._state, one) for one in found if one and one.overdue]
+        return [current(self._state, health) for health in found if health and health.overdue]
 
     def _was_in_the_way(self, job: JobState, health: Health, execution: Execution) -> bool:
         """Whether an execution is the one that the alert has named: the hung one, or else the oldest."""
         if health.hung_id:
             return health.hung_id == execution.id
-        return all(one.index > execution.index for one in open_runs.running(self._state, job, health.node_id))
+        return all(other.index > execution.index for other in open_runs.running(self._state, job, health.node_id))
 
     def _count_again(self, health: Health, execution: Execution) -> None:
         now = self._now

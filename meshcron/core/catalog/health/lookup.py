@@ -37,7 +37,9 @@ def judged_records(state: State, job: JobState) -> list[Health]:
     whole = whole_record(state, job)
     if not state.health.has_machines(job.uid):
         return [whole]
-    return [_with_whole(current(state, one), whole) for one in state.health.by_job[job.uid].values() if one.node_id]
+    return [
+        _with_whole(current(state, health), whole) for health in state.health.by_job[job.uid].values() if health.node_id
+    ]
 
 
 def judged_record(state: State, job: JobState, node_id: str) -> Health | None:
@@ -61,5 +63,7 @@ def _with_whole(health: Health, whole: Health) -> Health:
         since_index=max(health.since_index, whole.since_index),
         explained_wall_us=max(health.explained_wall_us, whole.explained_wall_us),
         excluded=(first, last),
-        triggers=tuple(one for one in health.triggers if one > since_us and not first <= one <= last),
+        triggers=tuple(
+            trigger_us for trigger_us in health.triggers if trigger_us > since_us and not first <= trigger_us <= last
+        ),
     )

@@ -15,9 +15,9 @@ from meshcron.formats.rows import Row
 
 def running(state: State, job: JobState, node_id: str) -> Iterator[Execution]:
     """Yield a job's executions whose command runs on a machine, or with "" on any."""
-    for one in state.live_running(job):
-        if node_id in ("", one.node_id):
-            yield one
+    for execution in state.live_running(job):
+        if node_id in ("", execution.node_id):
+            yield execution
 
 
 def began_wall_us(execution: Execution, now_wall_us: int, offset_us: int) -> int:
@@ -37,9 +37,9 @@ def exempt_all(state: State) -> list[Row]:
 def note_sleep(state: State, node_id: str, from_cluster_us: int, until_cluster_us: int) -> list[Row]:
     """Add the time that a machine has slept to its running executions."""
     rows: list[Row] = []
-    for id_, one in sorted(state.open.items()):
-        slept_us = until_cluster_us - max(from_cluster_us, one.due_cluster_us)
-        if one.node_id == node_id and one.status is Status.RUNNING and slept_us > 0:
+    for id_, execution in sorted(state.open.items()):
+        slept_us = until_cluster_us - max(from_cluster_us, execution.due_cluster_us)
+        if execution.node_id == node_id and execution.status is Status.RUNNING and slept_us > 0:
             run = state.health.run(id_)
             sleep = run.sleep[0] if run.sleep else from_cluster_us, until_cluster_us
             rows += state.health.put_run(id_, replace(run, slept_us=run.slept_us + slept_us, sleep=sleep))
@@ -49,7 +49,7 @@ def note_sleep(state: State, node_id: str, from_cluster_us: int, until_cluster_u
 def note_trigger(state: State, job: JobState, wall_us: int) -> list[Row]:
     """Add a scheduled time of a child job to its running executions."""
     rows: list[Row] = []
-    for id_ in sorted(one.id for one in running(state, job, "")):
+    for id_ in sorted(execution.id for execution in running(state, job, "")):
         run = state.health.run(id_)
         if len(run.triggers) < TIMES_MAX and wall_us not in run.triggers:
             rows += state.health.put_run(id_, replace(run, triggers=(*run.triggers, wall_us)))

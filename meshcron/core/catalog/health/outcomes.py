@@ -41,7 +41,9 @@ class Moment(Struct, frozen=True):
 
 def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
     """Return the record in which only the scheduled times after `wall_us` count."""
-    triggers = health.triggers and tuple(one for one in health.triggers if wall_us < one <= now.wall_us)
+    triggers = health.triggers and tuple(
+        trigger_us for trigger_us in health.triggers if wall_us < trigger_us <= now.wall_us
+    )
     return replace(
         health, since_wall_us=wall_us, since_index=now.index, explained_wall_us=0, excluded=(0, 0), triggers=triggers
     )
@@ -112,17 +114,17 @@ def without_replaced(health: Health, final: Execution, now: Moment, *, is_late: 
         return health
     began_us = max(final.started_wall_us, final.scheduled_wall_us, final.until_wall_us)
 
-    def is_replaced(one: Problem) -> bool:
-        is_elsewhere = not health.node_id and one.machine not in ("", final.agent)
-        if is_elsewhere and (is_open or one.run_id == final.run_id):
+    def is_replaced(problem: Problem) -> bool:
+        is_elsewhere = not health.node_id and problem.machine not in ("", final.agent)
+        if is_elsewhere and (is_open or problem.run_id == final.run_id):
             return False
-        if one.kind == "missed":
-            return not began_us < one.due_wall_us <= now.wall_us
-        if is_shutdown(final) and reason_of(one.reason) not in OUTAGES:
+        if problem.kind == "missed":
+            return not began_us < problem.due_wall_us <= now.wall_us
+        if is_shutdown(final) and reason_of(problem.reason) not in OUTAGES:
             return False
-        return not is_late or one.ended_wall_us <= final.finished_wall_us
+        return not is_late or problem.ended_wall_us <= final.finished_wall_us
 
-    return replace(health, problems=tuple(one for one in health.problems if not is_replaced(one)))
+    return replace(health, problems=tuple(problem for problem in health.problems if not is_replaced(problem)))
 
 
 def problem_from(final: Execution, now: Moment) -> Problem | None:
@@ -147,9 +149,9 @@ def problem_from(final: Execution, now: Moment) -> Problem | None:
 def with_problem(health: Health, problem: Problem, protocol: int) -> Health:
     """Return the record with one more problem. It replaces those of its kind from other runs, or on its machine."""
     kept = (
-        one
-        for one in health.problems
-        if one.kind != problem.kind or (one.run_id == problem.run_id and one.machine != problem.machine)
+        earlier
+        for earlier in health.problems
+        if earlier.kind != problem.kind or (earlier.run_id == problem.run_id and earlier.machine != problem.machine)
     )
     limit = PROBLEMS_MAX if protocol >= Change.MORE_PROBLEMS else OLD_PROBLEMS_MAX
     return replace(health, problems=(*kept, problem)[-limit:])
@@ -160,7 +162,10 @@ def explained(health: Health, final: Execution) -> Health:
     if final.trigger == "manual":
         return health
     until_us = max(health.explained_wall_us, final.scheduled_wall_us, final.until_wall_us)
-    triggers = (*health.triggers[:TIMES_MAX], *(one for one in health.triggers[TIMES_MAX:] if one > until_us))
+    triggers = (
+        *health.triggers[:TIMES_MAX],
+        *(trigger_us for trigger_us in health.triggers[TIMES_MAX:] if trigger_us > until_us),
+    )
     return replace(health, explained_wall_us=until_us, triggers=triggers)
 
 
@@ -176,17 +181,19 @@ def after_skip(job: Job, health: Health, final: Execution, now: Moment) -> Healt
     """Return the record after a skip that is no problem."""
     reason, last_us = reason_of(final.reason), max(final.scheduled_wall_us, final.until_wall_us)
     if reason is Reason.NOT_NEEDED:  # there was no work to do
-        problems = tuple(one for one in health.problems if one.kind != "missed")
+        problems = tuple(problem for problem in health.problems if problem.kind != "missed")
         if not has_age_limit(job) and not health.hung_id:
             health = not_overdue(health)
         return _restarted(replace(health, problems=problems), last_us, now)
     if reason is Reason.PAUSED or (reason is Reason.SUPERSEDED and is_wait_for_pause(final.reason[len(SUPERSEDED) :])):
         return _restarted(_as_reported(health), last_us, now)
     if reason in (Reason.BLACKOUT, Reason.CALENDAR):
-        triggers = tuple(one for one in health.triggers if not final.scheduled_wall_us <= one <= last_us)
+        triggers = tuple(
+            trigger_us for trigger_us in health.triggers if not final.scheduled_wall_us <= trigger_us <= last_us
+        )
         return replace(_as_reported(health), excluded=(final.scheduled_wall_us, last_us), triggers=triggers)
     if reason in (Reason.AGENT_DOWN_SUPERSEDED, Reason.SUPERSEDED) and any(
-        one.kind == "missed" and one.status == Status.SKIPPED for one in health.problems
+        problem.kind == "missed" and problem.status == Status.SKIPPED for problem in health.problems
     ):  # a frequent job reports its absent machine only once per start deadline
         return explained(health, final)
     is_gap = final.is_gap and reason not in (Reason.AGENT_DOWN_SUPERSEDED, Reason.SUPERSEDED)
@@ -195,4 +202,4 @@ def after_skip(job: Job, health: Health, final: Execution, now: Moment) -> Healt
 
 def _as_reported(health: Health) -> Health:
     """Return the record of a machine that turns out to have skipped its unreported runs on purpose."""
-    return replace(health, problems=tuple(one for one in health.problems if one.status != UNREPORTED))
+    return replace(health, problems=tuple(problem for problem in health.problems if problem.status != UNREPORTED))

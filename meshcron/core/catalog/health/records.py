@@ -135,7 +135,9 @@ class HealthRecords:
             return health
         if health.node_id and (whole := self._health.get(job.uid)):
             self._without(job, whole, final, is_late=True)
-        health = replace(health, problems=tuple(one for one in health.problems if one.execution_id != final.id))
+        health = replace(
+            health, problems=tuple(problem for problem in health.problems if problem.execution_id != final.id)
+        )
         self._put(health)
         return health
 
@@ -171,7 +173,7 @@ class HealthRecords:
     def derived(self, job: JobState, node_id: str, problem: Problem) -> None:
         """Record a problem from before the upgrade, unless the job has had another outcome there since."""
         health = self._record_for(job, node_id, job.cursor_wall_us + 1)
-        if not health.result and not any(one.index for one in health.problems):
+        if not health.result and not any(known.index for known in health.problems):
             self._put(outcomes.with_problem(health, problem, self._state.protocol))
 
     def cleared(self, job: JobState) -> None:
@@ -244,14 +246,14 @@ class HealthRecords:
             triggers=(tick_wall_us,) if is_trigger else (),
         )
         whole, others = whole_record(self._state, job), self._health.by_job.get(job.uid, {}).values()
-        is_newcomer = any(one.node_id and one.since_index < self._now.index for one in others)
+        is_newcomer = any(other.node_id and other.since_index < self._now.index for other in others)
         if is_newcomer and not whole.overdue:
             return health
         age_us = min(whole.age_cluster_us, health.age_cluster_us)
         return replace(health, age_cluster_us=age_us, overdue=whole.overdue, alert_cluster_us=whole.alert_cluster_us)
 
     def _is_triggered(self, job: JobState, wall_us: int) -> bool:
-        return any(wall_us in one.triggers for one in self._health.by_job.get(job.uid, {}).values())
+        return any(wall_us in health.triggers for health in self._health.by_job.get(job.uid, {}).values())
 
     def _matches(self, job: JobState, member: Member) -> bool:
         return not job.job.tags or has_tags(job.job.tags, *machine_tags(self._state, member.number))
@@ -275,7 +277,7 @@ class HealthRecords:
 
     def _machines_edited(self, job: JobState) -> None:
         self.holder_removed(job, "")
-        members = {one.node_id: one for one in self._state.members.values()}
+        members = {member.node_id: member for member in self._state.members.values()}
         for health in self._health.of(job.uid):
             if health.node_id:
                 self._follow(job, health, members.get(health.node_id))

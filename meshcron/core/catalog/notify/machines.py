@@ -151,7 +151,7 @@ class MachineReports:
                 by_address[""] = jobs
             else:
                 for job in jobs:
-                    if any(one.name == name for one in subscriptions_of(self._state.receivers, job)):
+                    if any(subscription.name == name for subscription in subscriptions_of(self._state.receivers, job)):
                         by_address[job.owner_email].append(job)
             for to, theirs in by_address.items():
                 yield Subscription(name, receiver, receiver.on, to), with_jobs(notice, theirs)

@@ -87,7 +87,7 @@ class Notifications:
                 self._add(subscription, notice, entry.cluster_us)
         if isinstance(entry, entries.JobPut):
             self._streaks.edited(entry)
-        may_pause = any(one.job.job.pause_after for one in self._context.ended)
+        may_pause = any(ended.job.job.pause_after for ended in self._context.ended)
         if self._state.receivers or self._state.run_results.runs or may_pause:
             now_us = self._now_us(entry)
             results = self._runs.results() if self._state.protocol >= Change.WHOLE_RUNS else {}
@@ -95,12 +95,12 @@ class Notifications:
             if self._state.has_health:
                 results = self._runs.with_health(results)
             # Failures first: a run on several machines has not succeeded if it failed on any of them.
-            for one in sorted(self._context.ended, key=lambda one: one.final.status is Status.SUCCESS):
-                self._ended(one, results.get(one.final.run_id), now_us)
+            for ended in sorted(self._context.ended, key=lambda ended: ended.final.status is Status.SUCCESS):
+                self._ended(ended, results.get(ended.final.run_id), now_us)
             for result in results.values():
                 self._run_ended(result, now_us)
-        for one in self._context.failed_backfills:
-            self._backfill_failed(one, self._now_us(entry))
+        for ended in self._context.failed_backfills:
+            self._backfill_failed(ended, self._now_us(entry))
         self._forget_deleted()
 
     def _forget_deleted(self) -> None:
@@ -148,27 +148,38 @@ class Notifications:
             self._notify_success(result.about, ["success"], self._track(job), self._by_execution(subscriptions), now_us)
         track = self._track(job)
         event = None if result.is_withheld else _ping_of(final, track, job.job)
-        for one in subscriptions:
-            if one.receiver.digest and outcome is not Status.SKIPPED and result.previous in ("", Status.SUCCESS):
+        for subscription in subscriptions:
+            if (
+                subscription.receiver.digest
+                and outcome is not Status.SKIPPED
+                and result.previous in ("", Status.SUCCESS)
+            ):
                 self._context.rows += self._state.summaries.count(
-                    one.name, job.uid, job.job.name, replace(final, status=outcome), is_new=not result.previous
+                    subscription.name, job.uid, job.job.name, replace(final, status=outcome), is_new=not result.previous
                 )
-            if is_unbatched(one.receiver) and event and one.on and event in ("success", *one.on):
-                self._add(one, self._notice(result.about, event, track, now_us), now_us)
+            if (
+                is_unbatched(subscription.receiver)
+                and event
+                and subscription.on
+                and event in ("success", *subscription.on)
+            ):
+                self._add(subscription, self._notice(result.about, event, track, now_us), now_us)
 
     def _by_execution(self, subscriptions: list[Subscription]) -> list[Subscription]:
         """Return the subscriptions that are notified of each execution, and not only of the result of the whole run."""
         return [
-            one for one in subscriptions if self._state.protocol < Change.WHOLE_RUNS or not is_unbatched(one.receiver)
+            subscription
+            for subscription in subscriptions
+            if self._state.protocol < Change.WHOLE_RUNS or not is_unbatched(subscription.receiver)
         ]
 
     def _backfill_failed(self, ended: Ended, now_us: int) -> None:
         """Queue the only notice of a backfill. It leaves the job's track alone, so no recovery follows."""
         notice = self._notice(ended, "failure", Track(uid=ended.job.uid, failures=1), now_us)
         notice = replace(notice, paused_after="", backfill_wall_us=time_of(ended.final))
-        for one in self._by_execution(list(subscriptions_of(self._state.receivers, ended.job.job))):
-            if "failure" in one.on:
-                self._add(one, notice, now_us)
+        for subscription in self._by_execution(list(subscriptions_of(self._state.receivers, ended.job.job))):
+            if "failure" in subscription.on:
+                self._add(subscription, notice, now_us)
 
     # Individual executions
 
@@ -185,17 +196,21 @@ class Notifications:
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED
         is_counted |= final.is_local and final.status is Status.SUCCESS and not result  # another machine fails
-        for one in subscriptions:
-            if one.receiver.digest and is_counted and not ended.is_late:
-                self._context.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
+        for subscription in subscriptions:
+            if subscription.receiver.digest and is_counted and not ended.is_late:
+                self._context.rows += self._state.summaries.count(
+                    subscription.name, ended.job.uid, ended.job.job.name, final
+                )
         if final.started_wall_us:
             track = replace(track, unmatched=None)
         if final.status is Status.SUCCESS:
-            if final.started_wall_us and any("long" in one.on for one in subscriptions):
+            if final.started_wall_us and any("long" in subscription.on for subscription in subscriptions):
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
             self._after_success(ended, result, track, self._by_execution(subscriptions), now_us)
-            if final.has_warning and any("warning" in one.on for one in subscriptions):  # besides those of a success
+            if final.has_warning and any(
+                "warning" in subscription.on for subscription in subscriptions
+            ):  # besides those of a success
                 self._notify(ended, ["warning"], self._track(ended.job), self._by_execution(subscriptions), now_us)
         else:
             track, event_types = self._after_problem(ended, track, self._by_execution(subscriptions))
@@ -213,7 +228,7 @@ class Notifications:
             track = self._count_missed(track, final)
             if self._state.protocol < Change.REMINDERS or reason_of(final.reason) not in NO_MACHINE:
                 event_types.append("missed")
-            elif any("missed" in one.on for one in subscriptions) and track.is_reminder_due(
+            elif any("missed" in subscription.on for subscription in subscriptions) and track.is_reminder_due(
                 job.revision, final.scheduled_wall_us, job.next_wall_us
             ):
                 event_types.append("missed")
@@ -241,7 +256,7 @@ class Notifications:
         """Record who gets a recovery for a `missed` notice. Before protocol 7, all receivers do."""
         if not self._recovers_from_missed:
             return replace(track, is_notified=True)
-        notified = {one.name for one in subscriptions if "missed" in one.on}
+        notified = {subscription.name for subscription in subscriptions if "missed" in subscription.on}
         return replace(track, missed_receivers=tuple(sorted(notified.union(track.missed_receivers))))
 
     def _count_missed(self, track: Track, final: Execution) -> Track:
@@ -282,13 +297,13 @@ class Notifications:
         """Report the success of a whole run: as a recovery if a problem was reported, otherwise as `event_types`."""
         track = before.after_success(now_us, has_warning=bool(ended.final.has_warning))
         self._keep(track)
-        for one in subscriptions:
-            has_missed = one.name in before.missed_receivers
-            if "recovery" in one.on and (before.is_notified or has_missed):
+        for subscription in subscriptions:
+            has_missed = subscription.name in before.missed_receivers
+            if "recovery" in subscription.on and (before.is_notified or has_missed):
                 due_us = max(now_us, track.held_us("failure"), track.held_us("missed") if has_missed else 0)
-                self._add(one, self._notice(ended, "recovery", track, now_us), due_us)
+                self._add(subscription, self._notice(ended, "recovery", track, now_us), due_us)
             else:
-                self._notify(ended, event_types, track, [one], now_us)
+                self._notify(ended, event_types, track, [subscription], now_us)
 
     def _notify(
         self,
@@ -305,10 +320,10 @@ class Notifications:
         if "failure" in event_types and ended.job.uid in self._context.applied.revised:
             due_us["failure"] = now_us  # the job was just paused, so no later failure would be reported
         self._keep(track)
-        for one in subscriptions:
-            event = next((event for event in event_types if event in one.on), None)
+        for subscription in subscriptions:
+            event = next((event for event in event_types if event in subscription.on), None)
             if event is not None:
-                self._add(one, self._notice(ended, event, track, now_us), due_us[event])
+                self._add(subscription, self._notice(ended, event, track, now_us), due_us[event])
 
     def _notice(self, ended: Ended, event: EventType, track: Track, now_us: int) -> Notice:
         final = ended.failure or ended.final
@@ -350,7 +365,7 @@ class Notifications:
             reported = (item.event, execution.run_id)
             if reported in track.watched:
                 continue
-            still_open = [one for one in track.watched if one[1] in self._state.run_open]
+            still_open = [watched for watched in track.watched if watched[1] in self._state.run_open]
             track = replace(track, watched=(*still_open, reported))
             about = Ended(job, replace(execution, reason=item.reason), job.last_success_wall_us)
             subscriptions = subscriptions_of(self._state.receivers, job.job)
@@ -368,10 +383,10 @@ class Notifications:
 
     def job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
         """Queue the notification that a job is overdue. The backoff of missed runs does not apply to it."""
-        for one in subscriptions_of(self._state.receivers, job.job):
-            self._keep(self._after_missed_alert(self._track(job), [one]))
-            if "missed" in one.on:
-                self._add(one, notice, cluster_us)
+        for subscription in subscriptions_of(self._state.receivers, job.job):
+            self._keep(self._after_missed_alert(self._track(job), [subscription]))
+            if "missed" in subscription.on:
+                self._add(subscription, notice, cluster_us)
 
     def job_suspended(self, job: JobState, suspension: Suspension, cluster_us: int) -> None:
         """Queue the notification that an internal error keeps a job from running."""
@@ -414,8 +429,10 @@ class Notifications:
         """Return the machines that have not reported a standalone job that the receiver is notified about."""
         state, names = self._state, set[str]()
         for uid in state.holders.by_job.keys() & state.jobs.keys():
-            if any(one.name == receiver for one in subscriptions_of(state.receivers, state.jobs[uid].job)):
-                names |= {one.name for one in state.holders.of(uid) if one.is_silent}
+            if any(
+                subscription.name == receiver for subscription in subscriptions_of(state.receivers, state.jobs[uid].job)
+            ):
+                names |= {holder.name for holder in state.holders.of(uid) if holder.is_silent}
         return tuple(sorted(names))[:NAMES_MAX]
 
     def machine_states(self, entry: entries.MachineStates) -> object:

@@ -20,4 +20,4 @@ def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", 
 
 def wants(state: State, job: Job, event: EventType) -> bool:
     """Whether any receiver subscribes to this event type for a job."""
-    return any(event in one.on for one in subscriptions_of(state.receivers, job))
+    return any(event in subscription.on for subscription in subscriptions_of(state.receivers, job))

@@ -47,10 +47,10 @@ class RunTracker:
         id."""
         records, context = self._state.run_results, self._context
         ended: defaultdict[str, list[Ended]] = defaultdict(list)
-        for one in context.ended:
-            ended[one.final.run_id].append(one)
+        for ended_execution in context.ended:
+            ended[ended_execution.final.run_id].append(ended_execution)
         runs: dict[str, RunResult | None] = {}
-        for final in (*context.applied.closed, *(one.final for one in context.ended)):
+        for final in (*context.applied.closed, *(ended_execution.final for ended_execution in context.ended)):
             if final.run_id not in runs and not final.is_backfill:
                 runs[final.run_id] = records.runs.get(final.run_id) or self._new_record(final, ended[final.run_id])
         runs |= {run_id: records.runs[run_id] for run_id in sorted(context.given_up) if run_id in records.runs}
@@ -72,13 +72,13 @@ class RunTracker:
         for run_id, result in results.items():
             if result.about.final.status is Status.SUCCESS and has_problem(result.about.job.uid):
                 found[run_id] = replace(result, is_withheld=True)
-        reported = {one.about.job.uid for one in results.values() if one.about.final.status is Status.SUCCESS}
-        for one in reversed(self._context.ended):
-            final, uid = one.final, one.job.uid
-            if not one.had_problem or final.status is not Status.SUCCESS or uid in reported or final.run_id in found:
+        reported = {result.about.job.uid for result in results.values() if result.about.final.status is Status.SUCCESS}
+        for ended in reversed(self._context.ended):
+            final, uid = ended.final, ended.job.uid
+            if not ended.had_problem or final.status is not Status.SUCCESS or uid in reported or final.run_id in found:
                 continue
             if not state.is_open(final.run_id) and not has_problem(uid):
-                found[final.run_id] = Result(one, True, "" if final.is_local else Status.SUCCESS.value)
+                found[final.run_id] = Result(ended, True, "" if final.is_local else Status.SUCCESS.value)
                 reported.add(uid)
         return found
 
@@ -98,8 +98,14 @@ class RunTracker:
         """Return the ids of a job's runs whose result can still change, because of an offline machine or a lost
         execution."""
         values = self._state.pending.get(uid, {}).values()
-        waiting = (one for one in values if isinstance(one, WaitingRun) and one.has_machine and not one.is_rollout_step)
-        return {one.run_id for one in waiting} | {one.run_id for one in values if isinstance(one, LateResult)}
+        waiting = (
+            pending
+            for pending in values
+            if isinstance(pending, WaitingRun) and pending.has_machine and not pending.is_rollout_step
+        )
+        return {run.run_id for run in waiting} | {
+            pending.run_id for pending in values if isinstance(pending, LateResult)
+        }
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
         """Add finished executions to their run's record. Returns the run's result if it is new or has changed.

@@ -41,20 +41,20 @@ class Streaks:
         """Count the runs that the current entry has failed, or completed successfully."""
         successes = [result.about for result in results if result.about.final.status is Status.SUCCESS]
         failures = [
-            one
-            for one in self._context.ended
-            if one.job.job.pause_after
-            and not (one.is_late or one.is_old)
-            and problem_of(one.final, self._state.protocol) == "failure"
+            ended
+            for ended in self._context.ended
+            if ended.job.job.pause_after
+            and not (ended.is_late or ended.is_old)
+            and problem_of(ended.final, self._state.protocol) == "failure"
         ]
-        for one in sorted(successes + failures, key=lambda one: one.final.finished_wall_us or INDEFINITE_US):
-            if one.final.status is Status.SUCCESS:
-                self._store(one.job, ())
-            elif one.job.uid in self._state.jobs and one.job.job.paused_until < INDEFINITE_US:
-                self._failed(one.job, one.final.run_id)
-        for one in self._context.ended:
-            if is_shutdown(one.final) and not self._state.health.has_problem(one.job.uid, one.job.job):
-                self._keep(replace(self._track(one.job), streak=(), failures=0))
+        for ended in sorted(successes + failures, key=lambda ended: ended.final.finished_wall_us or INDEFINITE_US):
+            if ended.final.status is Status.SUCCESS:
+                self._store(ended.job, ())
+            elif ended.job.uid in self._state.jobs and ended.job.job.paused_until < INDEFINITE_US:
+                self._failed(ended.job, ended.final.run_id)
+        for ended in self._context.ended:
+            if is_shutdown(ended.final) and not self._state.health.has_problem(ended.job.uid, ended.job.job):
+                self._keep(replace(self._track(ended.job), streak=(), failures=0))
 
     def _failed(self, state: JobState, run_id: str) -> None:
         streak = tuple(dict.fromkeys((*self._track(state).streak, run_id)))

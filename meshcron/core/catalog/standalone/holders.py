@@ -67,7 +67,7 @@ class Holders:
                 if uid in state.holders.jobs or uid in state.holders.by_job:
                     self._job_changed(uid)
         elif isinstance(entry, entries.MemberTags):
-            self._members_changed(one.number for one in entry.items if one.number in state.members)
+            self._members_changed(described.number for described in entry.items if described.number in state.members)
         elif state.roster_index == self._context.index:
             self._roster_changed(entry)
         elif isinstance(entry, SETTINGS):
@@ -75,8 +75,8 @@ class Holders:
         if isinstance(entry, entries.JobRename) and (job := state.jobs.get(entry.uid)):
             for holder in state.holders.of(job.uid):
                 self.put(replace(holder, job_name=job.job.name))
-        for one in self._context.ended:
-            self._note_result(one.final)
+        for ended in self._context.ended:
+            self._note_result(ended.final)
 
     def put(self, holder: Holder) -> None:
         self._context.rows += self._state.holders.put(holder)
@@ -101,7 +101,7 @@ class Holders:
         why = "the machine was removed"
         if isinstance(entry, entries.Recovered):  # the lost entries may have had any report, and any holder
             wall_us, why = entry.until_wall_us, "the cluster was recovered"
-            for holder in (one for uid in sorted(state.holders.by_job) for one in state.holders.of(uid)):
+            for holder in (holder for uid in sorted(state.holders.by_job) for holder in state.holders.of(uid)):
                 self.put(replace(holder, is_new=False))
         for number in sorted(state.holders.by_member):
             member = state.members.get(number)
@@ -110,7 +110,7 @@ class Holders:
                     self._lose(holder, wall_us, why)
         if isinstance(entry, entries.MemberPut | entries.TagsAssigned):
             node_id = entry.member.node_id if isinstance(entry, entries.MemberPut) else entry.node_id
-            self._members_changed(number for number, one in state.members.items() if one.node_id == node_id)
+            self._members_changed(number for number, member in state.members.items() if member.node_id == node_id)
 
     def _assign(self, uid: int, members: list[int], *, is_new: bool) -> None:
         """Add those of `members` that should hold a job, and let the others leave."""
@@ -128,8 +128,8 @@ class Holders:
                 self._add(uid, member, job.cursor_wall_us, is_new=is_new)
         holders = state.holders.of(uid)
         grant = self._context.index + (state.generation % GENERATIONS << 32)
-        if all(one.stage != "leaving" for one in holders):
-            for holder in (one for one in holders if one.stage == "waiting"):
+        if all(holder.stage != "leaving" for holder in holders):
+            for holder in (holder for holder in holders if holder.stage == "waiting"):
                 self.put(replace(holder, stage="active", grant=grant))
         self._context.applied.redefined.add(uid)
         self._context.applied.touched.add(uid)
@@ -141,7 +141,7 @@ class Holders:
         if job and holder.stage == "leaving":
             if holder.member in state.members and should_hold(state, job.job, holder.member):  # it was chosen again
                 self._add(holder.uid, state.members[holder.member], holder.since_wall_us, is_new=True)
-            for other in (one for one in state.holders.of(holder.uid) if one.stage == "waiting"):
+            for other in (successor for successor in state.holders.of(holder.uid) if successor.stage == "waiting"):
                 since_us = max(other.since_wall_us, until_wall_us)
                 decided = with_range(other.decided, (other.since_wall_us, since_us), since_us)
                 self.put(replace(other, since_wall_us=since_us, decided=decided))
@@ -157,7 +157,7 @@ class Holders:
             recent = cursor_wall_us - max(job.job.start_deadline_us, REPEAT_US), cursor_wall_us
             job.decided = replace(job.decided, ranges=with_range(job.decided.ranges, recent, job.cursor_wall_us))
             self._context.rows.append(MetaRow(f"{DECIDED}{uid}", json_text(job.decided)))
-            for other in (one for one in self._state.holders.of(uid) if one.stage == "waiting"):
+            for other in (holder for holder in self._state.holders.of(uid) if holder.stage == "waiting"):
                 self.put(replace(other, decided=with_range(other.decided, recent, other.since_wall_us)))
 
     def _add(self, uid: int, member: Member, since_wall_us: int, *, is_new: bool) -> None:
@@ -255,7 +255,9 @@ class Holders:
                 self._context.applied.touched.add(uid)
                 why = "; it may have run"
                 if holder.stage == "waiting":
-                    leaving = ", ".join(one.name for one in self._state.holders.of(uid) if one.stage == "leaving")
+                    leaving = ", ".join(
+                        holder.name for holder in self._state.holders.of(uid) if holder.stage == "leaving"
+                    )
                     why = f", which waits until {leaving} has stopped the job"
                 about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
                 if self._state.has_health:
@@ -268,7 +270,7 @@ class Holders:
         if final.uid not in self._state.holders.by_job or final.uid not in self._state.jobs:
             return
         holders = self._state.holders.by_job[final.uid].values()
-        holder = next((one for one in holders if one.node_id == final.node_id), None)
+        holder = next((holder for holder in holders if holder.node_id == final.node_id), None)
         if holder and (final.status is Status.SUCCESS or problem_of(final) == "failure"):
             status = Status.FAILED if final.status is Status.SKIPPED else final.status
             self.put(replace(holder, failure="" if status is Status.SUCCESS else status.value))

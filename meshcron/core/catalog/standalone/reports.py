@@ -154,7 +154,7 @@ class LocalRuns:
         """A machine that has only just received a job will not report on the runs that it started before."""
         job = self._state.job_state(holder.uid)
         found = (self._state.open[id_] for id_ in sorted(job.open_ids if job else ()))
-        theirs = [one.id for one in found if one.is_local and one.node_id == holder.node_id]
+        theirs = [execution.id for execution in found if execution.is_local and execution.node_id == holder.node_id]
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason=NO_EXIT_STATUS) for id_ in theirs)
         self._outcomes.results(entries.Results(cluster_us, items))
 

@@ -70,7 +70,7 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
             return "job.run", command.name, detail
         case commands.StopRun():
             parts = [state.open[id_] for id_ in state.run_open.get(command.run_id, ())] or state.waiting.values()
-            uid = next((one.uid for one in parts if one.run_id == command.run_id), 0)
+            uid = next((part.uid for part in parts if part.run_id == command.run_id), 0)
             return "job.kill", state.job_name(uid) or "", f"run {command.run_id}"
         case commands.ClearHistory():
             return "job.clear_history", command.name, ""
@@ -127,7 +127,7 @@ def record_of(committed: Committed, state: State) -> Record | None:
         return None
     stored = state.named(entry.note.name) if isinstance(entry, entries.JobPut | entries.JobDelete) else None
     old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
-    is_ephemeral = state.protocol >= Change.EPHEMERAL_RECORDS and {one.ephemeral for one in (old, new) if one} == {True}
+    is_ephemeral = state.protocol >= Change.EPHEMERAL_RECORDS and {job.ephemeral for job in (old, new) if job} == {True}
     record = Record(committed.index, entry.note, old, new, is_ephemeral=is_ephemeral)
     if old is None or new is None:
         return record

@@ -110,7 +110,7 @@ class Digest:
         if not ours:
             return Comparison()
         digests = {
-            one.profile.node_id: one.digest for one in beats if one.digest_index == self.asked_index and one.digest
+            beat.profile.node_id: beat.digest for beat in beats if beat.digest_index == self.asked_index and beat.digest
         }
         others = Counter(digest for digest in digests.values() if digest != ours)
         odd = any(2 * count > len(voters) for count in others.values())

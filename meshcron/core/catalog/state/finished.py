@@ -38,13 +38,13 @@ class FinishedJobs(Struct):
     by_name: dict[str, list[Finished]] = {}
 
     def load(self, meta: Mapping[str, str]) -> None:
-        for one in sorted(_finished.decode(text) for key, text in meta.items() if key.startswith(FINISHED)):
-            self._insert(one)
+        for finished in sorted(_finished.decode(text) for key, text in meta.items() if key.startswith(FINISHED)):
+            self._insert(finished)
 
-    def add(self, one: Finished) -> list[Row]:
+    def add(self, finished: Finished) -> list[Row]:
         """Remember a run, and return the rows to write. Add the runs of one entry in the order of their ids."""
-        self._insert(one)
-        rows: list[Row] = [MetaRow(FINISHED + one.run_id, json_text(one))]
+        self._insert(finished)
+        rows: list[Row] = [MetaRow(FINISHED + finished.run_id, json_text(finished))]
         if len(self.by_run) > FINISHED_MAX:
             oldest = self.by_run.pop(next(iter(self.by_run)))
             del self.by_name[oldest.name][0]
@@ -53,6 +53,6 @@ class FinishedJobs(Struct):
             rows.append(Drop("meta", (FINISHED + oldest.run_id,)))
         return rows
 
-    def _insert(self, one: Finished) -> None:
-        self.by_run[one.run_id] = one
-        self.by_name.setdefault(one.name, []).append(one)
+    def _insert(self, finished: Finished) -> None:
+        self.by_run[finished.run_id] = finished
+        self.by_name.setdefault(finished.name, []).append(finished)

@@ -72,7 +72,7 @@ class HealthStates(Struct):
 
     def of(self, uid: int) -> list[Health]:
         """Return the records of a job. That of the whole job comes first."""
-        return [one for _, one in sorted(self.by_job.get(uid, {}).items())]
+        return [health for _, health in sorted(self.by_job.get(uid, {}).items())]
 
     def get(self, uid: int, node_id: str = WHOLE_JOB) -> Health | None:
         records = self.by_job.get(uid)
@@ -85,7 +85,7 @@ class HealthStates(Struct):
 
     def has_problem(self, uid: int, job: Job) -> bool:
         """Whether a job is overdue, has failed or has missed a run on any machine."""
-        return any(one.overdue or problems_of(job, one) for one in self.by_job.get(uid, {}).values())
+        return any(health.overdue or problems_of(job, health) for health in self.by_job.get(uid, {}).values())
 
     def put(self, health: Health) -> list[Row]:
         if self.get(health.uid, health.node_id) == health:
@@ -115,7 +115,7 @@ class HealthStates(Struct):
     def attempt_before(self, retry: Execution) -> Execution | None:
         """Return the failed attempt that a retry follows. The retry may have moved to another machine."""
         known = self.attempts.get(retry.run_id, {})
-        return known.get(retry.node_id) or max(known.values(), key=lambda one: one.index, default=None)
+        return known.get(retry.node_id) or max(known.values(), key=lambda attempt: attempt.index, default=None)
 
     def drop_attempts(self, run_id: str) -> list[Row]:
         return [Drop("meta", tuple(sorted(map(_attempt_key, self.attempts.pop(run_id).values()))))]
@@ -130,7 +130,11 @@ class HealthStates(Struct):
     def drop_runs(self, execution_ids: Collection[str]) -> list[Row]:
         for execution_id in execution_ids:
             del self.runs[execution_id]
-        return [Drop("meta", tuple(sorted(OPEN_RUN + one for one in execution_ids)))] if execution_ids else []
+        return (
+            [Drop("meta", tuple(sorted(OPEN_RUN + execution_id for execution_id in execution_ids)))]
+            if execution_ids
+            else []
+        )
 
     def put_suspension(self, suspension: Suspension) -> list[Row]:
         self.suspensions[suspension.uid] = suspension

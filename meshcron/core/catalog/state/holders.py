@@ -45,8 +45,8 @@ class HolderStates(Struct):
     def failure(self, uid: int) -> str:
         """Return the status of a failure that one of a job's machines has not recovered from. Silent ones do not
         count."""
-        failing = [one for one in self.by_job.get(uid, {}).values() if one.failure and not one.is_silent]
-        return min(failing, key=lambda one: one.member).failure if failing else ""
+        failing = [holder for holder in self.by_job.get(uid, {}).values() if holder.failure and not holder.is_silent]
+        return min(failing, key=lambda holder: holder.member).failure if failing else ""
 
     def put(self, holder: Holder) -> list[Row]:
         if self.get(holder.uid, holder.member) == holder:

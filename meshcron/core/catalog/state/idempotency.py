@@ -53,7 +53,7 @@ def outcome_of(row: CallRow) -> object:
 
 def cache_response(state: State, once: Once, index: int, outcome: object) -> list[Row]:
     """Cache the response to the entry at `index`, and return the rows to write. Errors are not cached."""
-    kind = next((name for name, one in _KINDS.items() if isinstance(outcome, one)), "")
+    kind = next((name for name, outcome_type in _KINDS.items() if isinstance(outcome, outcome_type)), "")
     if not kind:
         return []
     rows = expire_responses(state, once.cluster_us)

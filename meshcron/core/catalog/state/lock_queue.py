@@ -37,8 +37,8 @@ def is_busy_with_past(state: State, job: JobState) -> bool:
 def is_delayed_by_past(state: State, job: JobState) -> bool:
     """Whether a run that is in the way of a job's next run is for a past time, or has had to wait for one."""
     runs = _in_the_way(state, job) if state.protocol >= Change.PAST_RUNS else []
-    followed = filter(None, (state.progress.get(one.run_id) for one in runs))
-    return any(map(state.is_for_past, runs)) or any(one.is_delayed for one in followed)
+    followed = filter(None, (state.progress.get(run.run_id) for run in runs))
+    return any(map(state.is_for_past, runs)) or any(progress.is_delayed for progress in followed)
 
 
 def _in_the_way(state: State, job: JobState) -> list[Execution | WaitingRun]:

@@ -126,7 +126,7 @@ class Queue(Struct):
         if alone:
             return max(next_us, next(iter(self.waiting.values())).notice.not_before_us)
         # Messages keep the order of their notices, so a notice that is not due yet also delays those behind it.
-        ticks_us = accumulate((one.notice.not_before_us for one in self.waiting.values()), max)
+        ticks_us = accumulate((queued.notice.not_before_us for queued in self.waiting.values()), max)
         return max(next_us, min(map(max, ticks_us, map(self._notice_due_us, self.waiting.values()))))
 
     def untaken_due_us(self) -> int | None:
@@ -134,8 +134,8 @@ class Queue(Struct):
         wait."""
         return min(map(self._notice_due_us, self.untaken()), default=None)
 
-    def _notice_due_us(self, one: QueuedNotice) -> int:
-        return max(one.due_cluster_us, self.head.calm_us if one.notice.event in PROBLEM_EVENTS else 0)
+    def _notice_due_us(self, queued: QueuedNotice) -> int:
+        return max(queued.due_cluster_us, self.head.calm_us if queued.notice.event in PROBLEM_EVENTS else 0)
 
     def untaken(self) -> Iterable[QueuedNotice]:
         """Return the queued notices that are not part of the current message, oldest first."""
@@ -145,7 +145,7 @@ class Queue(Struct):
         """Build the message that is currently being delivered."""
         head = self.head
         taken = list(self.waiting.values())[: head.taken]
-        notices = tuple(notice for one in taken for notice in (one.notice, *one.rest))
+        notices = tuple(notice for queued in taken for notice in (queued.notice, *queued.rest))
         return Message(id=head.message, receiver=head.receiver, to=head.to, notices=notices, omitted=head.taken_omitted)
 
     def delivery(self, offset_us: int) -> Delivery | None:
@@ -176,10 +176,10 @@ _receiver = msgspec.json.Decoder(Receiver)
 def receivers_of(resources: Iterable[Resource]) -> dict[str, Receiver]:
     """Decode the receivers among `resources`, by name. Receivers that this build cannot decode are ignored."""
     found: dict[str, Receiver] = {}
-    for one in resources:
-        if one.kind == "receiver":
+    for resource in resources:
+        if resource.kind == "receiver":
             with suppress(msgspec.MsgspecError):
-                found[one.name] = _receiver.decode(one.body)
+                found[resource.name] = _receiver.decode(resource.body)
     return found
 
 
@@ -200,8 +200,8 @@ class NoticeQueues(Struct):
         heads = [_head.decode(text) for key, text in meta.items() if key.startswith(QUEUE)]
         waiting = [_waiting.decode(text) for key, text in meta.items() if key.startswith(WAITING)]
         found = NoticeQueues({head.address: Queue(head) for head in heads}, len(waiting))
-        for one in sorted(waiting, key=lambda one: one.number):
-            found.queues[one.receiver, one.to].waiting[one.number] = one
+        for queued in sorted(waiting, key=lambda queued: queued.number):
+            found.queues[queued.receiver, queued.to].waiting[queued.number] = queued
         return found
 
     def _put(self, queue: Queue, head: Head) -> list[Row]:
@@ -209,7 +209,7 @@ class NoticeQueues(Struct):
         return [MetaRow(f"{QUEUE}{head.receiver} {head.to}", _encode(head).decode())]
 
     def _drop(self, queue: Queue, some: Iterable[QueuedNotice]) -> list[Row]:
-        numbers = [one.number for one in some]
+        numbers = [queued.number for queued in some]
         for number in numbers:
             del queue.waiting[number]
         self.count -= len(numbers)
@@ -219,7 +219,7 @@ class NoticeQueues(Struct):
         """Return the status of the last delivery attempt for each address, sorted. `offset_us` is wall minus cluster
         time."""
         found = (queue.delivery(offset_us) for _, queue in sorted(self.queues.items()))
-        return [one for one in found if one is not None]
+        return [delivery for delivery in found if delivery is not None]
 
     def is_half_full(self, queue: Queue) -> bool:
         """Whether a queue, or all queues together, have reached half of the size at which notices are dropped."""
@@ -227,35 +227,37 @@ class NoticeQueues(Struct):
 
     # Queueing notices
 
-    def add(self, one: QueuedNotice, *, alone: bool) -> list[Row]:
+    def add(self, queued: QueuedNotice, *, alone: bool) -> list[Row]:
         """Queue a notice. If an older notice about the same problem is waiting, the new one replaces it.
 
         This keeps one job from filling the queue.
         """
         rows: list[Row] = []
-        queue = self.queues.get((one.receiver, one.to))
+        queue = self.queues.get((queued.receiver, queued.to))
         if queue is None:
             rows += self._forget_idle()
-            queue = self.queues[one.receiver, one.to] = Queue(Head(receiver=one.receiver, to=one.to))
+            queue = self.queues[queued.receiver, queued.to] = Queue(Head(receiver=queued.receiver, to=queued.to))
             rows += self._put(queue, queue.head)
-        older = [old for old in queue.untaken() if _supersedes(old.notice, one.notice, alone=alone)]
-        if tick_us := one.notice.not_before_us:
+        older = [old for old in queue.untaken() if _supersedes(old.notice, queued.notice, alone=alone)]
+        if tick_us := queued.notice.not_before_us:
             # A deferred notice never replaces one that can be sent earlier. Otherwise frequent ticks would delay the
             # message forever.
-            older = [old for old in older if old.notice.event == one.notice.event]
+            older = [old for old in older if old.notice.event == queued.notice.event]
             if any(max(old.due_cluster_us, old.notice.not_before_us) < tick_us for old in older):
                 return rows
         if older:
-            one = replace(one, due_cluster_us=min(one.due_cluster_us, *(old.due_cluster_us for old in older)))
+            queued = replace(queued, due_cluster_us=min(queued.due_cluster_us, *(old.due_cluster_us for old in older)))
             rows += self._drop(queue, older)
-        queue.waiting[one.number] = one
+        queue.waiting[queued.number] = queued
         self.count += 1
-        rows.append(MetaRow(f"{WAITING}{one.number}", _encode(one).decode()))
+        rows.append(MetaRow(f"{WAITING}{queued.number}", _encode(queued).decode()))
         if len(queue.waiting) - queue.head.taken > WAITING_MAX:
             rows += self._omit_oldest(queue)
         elif self.count > WAITING_IN_ALL_MAX:
             # Break ties by address, because the queues are in a different order after a restart.
-            fullest = max(self.queues.values(), key=lambda one: (len(one.waiting) - one.head.taken, one.head.address))
+            fullest = max(
+                self.queues.values(), key=lambda queue: (len(queue.waiting) - queue.head.taken, queue.head.address)
+            )
             rows += self._omit_oldest(fullest)
         return rows
 
@@ -264,7 +266,9 @@ class NoticeQueues(Struct):
         queue = self.queues.get(address)
         if queue is None:
             return []
-        outdated = [one for one in queue.untaken() if (one.notice.job, one.notice.event) == (job, "recovery")]
+        outdated = [
+            queued for queued in queue.untaken() if (queued.notice.job, queued.notice.event) == (job, "recovery")
+        ]
         return self._drop(queue, outdated)
 
     def _forget_idle(self) -> list[Row]:
@@ -296,7 +300,9 @@ class NoticeQueues(Struct):
         head = queue.head
         if not head.message:
             due = list(
-                takewhile(lambda one: one.not_before_us <= now_us, (one.notice for one in queue.waiting.values()))
+                takewhile(
+                    lambda notice: notice.not_before_us <= now_us, (queued.notice for queued in queue.waiting.values())
+                )
             )
             if not due:
                 return []
@@ -311,7 +317,7 @@ class NoticeQueues(Struct):
                 omitted=0,
                 tries=0,
                 first_us=now_us,
-                calm_us=now_us + BATCH_US if any(one.event in PROBLEM_EVENTS for one in some) else head.calm_us,
+                calm_us=now_us + BATCH_US if any(notice.event in PROBLEM_EVENTS for notice in some) else head.calm_us,
             )
         pause_us = min(RETRY_MAX_US, RETRY_US << min(head.tries, 20))
         tried = replace(head, is_trying=True, tries=head.tries + 1, tried_us=now_us, next_us=now_us + pause_us)
@@ -374,7 +380,7 @@ def _next_batch(waiting: list[Notice], *, alone: bool) -> list[Notice]:
     """Select the notices for the next message. A daily summary is always sent as its own message."""
     if alone or waiting[0].event == "digest":
         return waiting[:1]
-    return list(takewhile(lambda one: one.event != "digest", waiting))[:WAITING_MAX]
+    return list(takewhile(lambda notice: notice.event != "digest", waiting))[:WAITING_MAX]
 
 
 def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:

@@ -40,7 +40,10 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         An execution that was skipped counts only if it was missed (`is_missed`), or is a gap. Before protocol 5
         there are none (`has_gaps`).
         """
-        examples, lost = dict(self.examples), tuple(one for one in self.lost if one != final.id)
+        examples, lost = (
+            dict(self.examples),
+            tuple(execution_id for execution_id in self.lost if execution_id != final.id),
+        )
         status = outcome_of(final)
         if status is Status.LOST:
             lost += (final.id,)
@@ -65,9 +68,9 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         result, skipped = worst(self.examples), self.examples.get(Status.SKIPPED.value)
         if has_gaps and result == Status.SUCCESS and skipped and skipped.is_gap:
             return skipped
-        recent = [one for one in just_ended if one.status == result != Status.SKIPPED]
+        recent = [execution for execution in just_ended if execution.status == result != Status.SKIPPED]
         if self.examples[result].has_warning:
-            recent = [one for one in recent if one.has_warning]
+            recent = [execution for execution in recent if execution.has_warning]
         return recent[-1] if recent else self.examples[result]
 
 

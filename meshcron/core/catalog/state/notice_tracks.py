@@ -106,9 +106,9 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
         Only a clean success shortens the backoff of warnings.
         """
-        recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + REPEAT_MAX_US}
+        recent = {kind: repeat for kind, repeat in self.repeats.items() if now_us < repeat.next_us + REPEAT_MAX_US}
         ongoing = "warning" if has_warning else ""
-        repeats = {kind: one if kind == ongoing else one.after_success(now_us) for kind, one in recent.items()}
+        repeats = {kind: repeat if kind == ongoing else repeat.after_success(now_us) for kind, repeat in recent.items()}
         cleared = replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", repeats=repeats)
         return replace(cleared, is_notified=False, missed_receivers=())
 

@@ -67,7 +67,10 @@ class Summaries(Struct):
     def load(meta: Mapping[str, str]) -> Summaries:
         heads = [_summary.decode(text) for key, text in meta.items() if key.startswith(SUMMARY)]
         jobs = [_job_count.decode(text) for key, text in meta.items() if key.startswith(JOB_COUNT)]
-        return Summaries({one.receiver: one for one in heads}, {(one.receiver, one.uid): one for one in jobs})
+        return Summaries(
+            {head.receiver: head for head in heads},
+            {(job_count.receiver, job_count.uid): job_count for job_count in jobs},
+        )
 
     def count(self, receiver: str, uid: int, job: str, final: Execution, *, is_new: bool = True) -> list[Row]:
         """Add a finished or skipped run to a receiver's summary, and return the rows to write.
@@ -82,22 +85,24 @@ class Summaries(Struct):
             head = self.heads[receiver] = replace(head, runs=head.runs + counts.succeeded + counts.failed)
         rows: list[Row] = [MetaRow(f"{SUMMARY}{receiver}", _encode(head).decode())]
         if counts.failed or counts.skipped or final.has_warning:
-            one = self.jobs.get((receiver, uid)) or JobCount(receiver, uid, job)
+            job_count = self.jobs.get((receiver, uid)) or JobCount(receiver, uid, job)
             if counts.skipped:
-                one = replace(one, skipped=one.skipped + counts.skipped, why_skipped=final.reason)
+                job_count = replace(job_count, skipped=job_count.skipped + counts.skipped, why_skipped=final.reason)
             if counts.failed:
-                one = replace(one, failed=one.failed + counts.failed, why_failed=final.reason or final.status.value)
+                job_count = replace(
+                    job_count, failed=job_count.failed + counts.failed, why_failed=final.reason or final.status.value
+                )
             if final.warning_code is not None:
-                one = replace(one, warned=one.warned + 1, warning_code=final.warning_code)
-            self.jobs[receiver, uid] = one
-            rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", one.encoded()))
+                job_count = replace(job_count, warned=job_count.warned + 1, warning_code=final.warning_code)
+            self.jobs[receiver, uid] = job_count
+            rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", job_count.encoded()))
         return rows
 
     def close(self, receiver: str, wall_us: int) -> tuple[list[Notice], list[Row]]:
         """Finish a receiver's summary period and start a new one. Returns the summary's notices, if any, and the rows
         to write."""
         head = self.heads.get(receiver)
-        theirs = [one for (name, _), one in self.jobs.items() if name == receiver]
+        theirs = [job_count for (name, _), job_count in self.jobs.items() if name == receiver]
         rows = self.forget(receiver)
         self.heads[receiver] = Summary(receiver, wall_us)
         rows.append(MetaRow(f"{SUMMARY}{receiver}", _encode(self.heads[receiver]).decode()))
@@ -135,11 +140,23 @@ def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
             count=count,
         )
 
-    failed = sorted((one for one in jobs if one.failed), key=lambda one: (-one.failed, one.job, one.uid))
-    skipped = sorted((one for one in jobs if one.skipped), key=lambda one: (-one.skipped, one.job, one.uid))
-    notices = [of(one.job, "failed", one.failed, one.why_failed) for one in failed]
-    notices += [of(one.job, "skipped", one.skipped, one.why_skipped) for one in skipped]
-    warned = sorted((one for one in jobs if one.warned), key=lambda one: (-one.warned, one.job, one.uid))
-    notices += [replace(of(one.job, "success", one.warned, ""), warning_code=one.warning_code) for one in warned]
+    failed = sorted(
+        (job_count for job_count in jobs if job_count.failed),
+        key=lambda job_count: (-job_count.failed, job_count.job, job_count.uid),
+    )
+    skipped = sorted(
+        (job_count for job_count in jobs if job_count.skipped),
+        key=lambda job_count: (-job_count.skipped, job_count.job, job_count.uid),
+    )
+    notices = [of(job_count.job, "failed", job_count.failed, job_count.why_failed) for job_count in failed]
+    notices += [of(job_count.job, "skipped", job_count.skipped, job_count.why_skipped) for job_count in skipped]
+    warned = sorted(
+        (job_count for job_count in jobs if job_count.warned),
+        key=lambda job_count: (-job_count.warned, job_count.job, job_count.uid),
+    )
+    notices += [
+        replace(of(job_count.job, "success", job_count.warned, ""), warning_code=job_count.warning_code)
+        for job_count in warned
+    ]
     more = f"{len(notices) - JOBS_MAX} more jobs are not named" if len(notices) > JOBS_MAX else ""
     return [of("", "", head.runs, more), *notices[:JOBS_MAX]]

@@ -34,7 +34,7 @@ def wait_reasons(state: State, uid: int) -> dict[str, str]:
     job = state.jobs.get(uid)
     if job is None or uid not in state.pending:
         return {}
-    running = {one.run_id for one in map(state.open.__getitem__, job.open_ids) if not one.is_check}
+    running = {execution.run_id for execution in map(state.open.__getitem__, job.open_ids) if not execution.is_check}
     holder, is_holder_asleep = holder_text(state, job.job.lock), bool(sleeping_holders(state, job.job.lock))
     found: dict[str, str] = {}
     for run in sorted(state.waiting_for(uid), key=lambda run: (run.scheduled_wall_us, run.run_id)):
@@ -141,20 +141,22 @@ def sleep_reason(state: State, execution: Execution) -> str:
 
 def used_by(state: State, name: str) -> str:
     """Name the runs that keep the machine with this name in use, such as `backup on laptop`; "" if none does."""
-    member = next((one for one in state.members.values() if one.name == name), None)
+    member = next((member for member in state.members.values() if member.name == name), None)
     return awaited_text(state, state.awaited_uses(member)) if member else ""
 
 
 def uses_text(state: State, uses: Iterable[Execution]) -> str:
     """Name executions by their job and machine: `backup on laptop, scrub on nas`. Beyond three, they are counted."""
-    named = list(dict.fromkeys(f"{state.job_name(one.uid)} on {one.agent}" for one in uses))
+    named = list(dict.fromkeys(f"{state.job_name(execution.uid)} on {execution.agent}" for execution in uses))
     return shortlist(named, AGENTS_NAMED_MAX)
 
 
 def awaited_text(state: State, uses: Sequence[Execution]) -> str:
     """Like `uses_text`, with the remedy if the wait is for a `@reboot` job, which may never end."""
     text = uses_text(state, uses)
-    endless = next((one for one in uses if one.uid in state.jobs and state.ends_at_shutdown(one)), None)
+    endless = next(
+        (execution for execution in uses if execution.uid in state.jobs and state.ends_at_shutdown(execution)), None
+    )
     if endless is None:
         return text
     return f"{text} (if it runs until the shutdown: meshcron set {state.job_name(endless.uid)} --overdue-after never)"
@@ -174,5 +176,5 @@ def holder_text(state: State, lock: str) -> str:
     text = f"{name} on {where}" if where else name
     if not (asleep := sleeping_holders(state, lock)):
         return text
-    who = "which is asleep" if len(node_ids) == 1 else f"and {sleep_words({one.agent for one in asleep})}"
+    who = "which is asleep" if len(node_ids) == 1 else f"and {sleep_words({execution.agent for execution in asleep})}"
     return f"{text}, {who} ({RELEASE_LOCK}{asleep[0].public_id})"

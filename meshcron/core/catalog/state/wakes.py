@@ -46,7 +46,7 @@ class Wakes(Struct):
     def inherit(self, parent_run_id: str, run_id: str) -> list[Row]:
         """Let the machines that were woken for a run count for the run of a child job too."""
         wakes = [self.machines[number] for number in sorted(self.runs.get(parent_run_id, ()))]
-        return [self._store(replace(one, run_ids=(*one.run_ids, run_id)[-RUNS_MAX:])) for one in wakes]
+        return [self._store(replace(wake, run_ids=(*wake.run_ids, run_id)[-RUNS_MAX:])) for wake in wakes]
 
     def keep_only(self, numbers: Container[int]) -> list[Row]:
         """Delete the attempts for all members except these."""

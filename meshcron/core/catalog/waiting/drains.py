@@ -26,15 +26,19 @@ def drained(state: State, job: JobState, cluster_us: int) -> set[str]:
     waiting = () if job.job.reboots else map(state.waiting.__getitem__, state.draining)
     ordered = map(state.open.__getitem__, state.open_reboots)
     return {run.node_id for run in waiting if run.uid != job.uid} | {
-        one.node_id for one in ordered if one.uid != job.uid and cluster_us < one.due_cluster_us + pending.DRAIN_US
+        execution.node_id
+        for execution in ordered
+        if execution.uid != job.uid and cluster_us < execution.due_cluster_us + pending.DRAIN_US
     }
 
 
 def hold_reason(state: State, job: JobState, node_id: str, trigger: Trigger, cluster_us: int) -> str:
     """Return why a run must not start on a machine: that or a needed one is drained. Otherwise, an empty string."""
     if nodes := drained(state, job, cluster_us):
-        members = (one for one in state.members.values() if one.node_id in nodes)
-        if names := sorted(one.name for one in members if one.node_id == node_id or one.name in job.job.needs):
+        members = (member for member in state.members.values() if member.node_id in nodes)
+        if names := sorted(
+            member.name for member in members if member.node_id == node_id or member.name in job.job.needs
+        ):
             return WAITING_FOR_REBOOT + ", ".join(names)
     for name in job.job.needs if trigger != "manual" else ():
         pause = state.paused_parts.get(f"{HOST_TAG}={name}")

@@ -49,4 +49,4 @@ def _skip_rest(context: EntryContext, job: JobState, failed: Execution) -> list[
         if execution.status is Status.ARMED and not execution.stop:
             context.ask_stop(execution, kill=False, reason=reason)
             nodes |= {execution.node_id} if execution.is_check else set()  # a command may have started already
-    return sorted(one.name for one in state.members.values() if one.node_id in nodes)
+    return sorted(member.name for member in state.members.values() if member.node_id in nodes)

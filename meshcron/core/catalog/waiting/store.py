@@ -270,7 +270,9 @@ class WaitingStore:
         if run.trigger != "manual" or state.job.concurrency == "allow" or not self._state.has_one_waiting_model:
             return False
         others = self._beside(state, run.node_id, anywhere=is_unbound(state, run))
-        return self._is_limited(run) and any(one.trigger == "manual" and one.run_id != run.run_id for one in others)
+        return self._is_limited(run) and any(
+            other.trigger == "manual" and other.run_id != run.run_id for other in others
+        )
 
     def replace_older(self, state: JobState, node_id: str, scheduled_wall_us: int, *, down_until_us: int = 0) -> int:
         """Skip the older runs of a job that wait on a machine, keeping as many as the job's `catch_up` allows.
@@ -300,7 +302,11 @@ class WaitingStore:
     def _beside(self, state: JobState, node_id: str, *, anywhere: bool) -> list[WaitingRun]:
         """Return the executions of a job that count as waiting on one machine, or on any."""
         by_node = self._state.away
-        keys = [key for one in (by_node if anywhere else [node_id]) for key in by_node.get(one, {}).get(state.uid, ())]
+        keys = [
+            key
+            for machine_id in (by_node if anywhere else [node_id])
+            for key in by_node.get(machine_id, {}).get(state.uid, ())
+        ]
         return [run for key in keys if self._is_limited(run := self._state.waiting[key])]
 
     def _limit_children(self, state: JobState, node_ids: str) -> None:
@@ -440,9 +446,9 @@ class WaitingStore:
         has_passed = state.cursor_wall_us > unstarted.scheduled_wall_us
         if not has_passed or self._state.protocol < Change.EDITED_ORDERS:
             return has_passed
-        times = [logical_us(one) for one in self._state.unfinished(state) if one.trigger != "manual"]
+        times = [logical_us(run) for run in self._state.unfinished(state) if run.trigger != "manual"]
         if lowest_count(state.job.tags):  # a later run can have ended on another machine
-            times += [one.latest_wall_us for one in self._state.health.of(state.uid)]
+            times += [health.latest_wall_us for health in self._state.health.of(state.uid)]
         return max(times, default=0) > logical_us(unstarted)
 
     def _is_done_elsewhere(self, state: JobState, unstarted: Execution) -> bool:
