@@ -84,7 +84,7 @@ def make_room(addresses: Addresses, node_id: str, *, confirmed: bool) -> bool:
     Unconfirmed addresses are evicted first, then the least recently seen. Returns False if there is no room for the new
     address.
     """
-    places = [place for place, one in addresses.items() if not one.joined]
+    places = [place for place, address in addresses.items() if not address.joined]
     candidates = [place for place in places if node_id and addresses[place].node_id == node_id]
     if len(candidates) < ADDRESSES_PER_AGENT_MAX:
         if len(addresses) < ADDRESSES_MAX:

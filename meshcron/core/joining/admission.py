@@ -247,8 +247,10 @@ class Admission:
             return due
         kept: list[_Placed] = []
         outsiders: list[_Placed] = []
-        for place, one in due:
-            (outsiders if one.node_id and not one.joined and is_outsider(one.node_id) else kept).append((place, one))
+        for place, address in due:
+            (outsiders if address.node_id and not address.joined and is_outsider(address.node_id) else kept).append(
+                (place, address)
+            )
         if not outsiders or now_us < self._round_boot_us + pause_us:
             return kept
         self._round_boot_us = now_us
@@ -272,7 +274,8 @@ class Admission:
     def _limit_unconfirmed(self, due: list[_Placed], now_us: int) -> list[_Placed]:
         """Filter the due addresses: keep all confirmed ones, and only a few unconfirmed ones."""
         under_way = sum(
-            one.is_unconfirmed and now_us - one.probed_boot_us < PROBE_TIMEOUT_US for one in self._addresses.values()
+            address.is_unconfirmed and now_us - address.probed_boot_us < PROBE_TIMEOUT_US
+            for address in self._addresses.values()
         )
         strangers = [item for item in due if item[1].is_unconfirmed][: max(0, UNCONFIRMED_PROBES_MAX - under_way)]
         return [item for item in due if not item[1].is_unconfirmed] + strangers
@@ -282,18 +285,18 @@ class Admission:
 
         `cluster` is the id of the responding agent's cluster, or "" if that agent has none.
         """
-        if one := self._addresses.pop((host, port), None):
-            self.formation.join_answered |= one.joined
-            one.node_id, one.confirmed, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
-            one.delay_us, one.has_cluster = min(one.delay_us, SECOND_US), bool(cluster)
-            one.admits, one.is_silent = profile.can_vote, False
+        if address := self._addresses.pop((host, port), None):
+            self.formation.join_answered |= address.joined
+            address.node_id, address.confirmed, address.heard_boot_us = profile.node_id, True, turn.now.boot_us
+            address.delay_us, address.has_cluster = min(address.delay_us, SECOND_US), bool(cluster)
+            address.admits, address.is_silent = profile.can_vote, False
             if cluster and profile.can_vote:
                 self._admitting_until_us = turn.now.boot_us + 2 * self._waiting_round_us()
             if profile.node_id != self._node_id:
-                self._addresses[host, port] = one
+                self._addresses[host, port] = address
             else:
                 recent = list(self._looped.items())[-ADDRESSES_PER_AGENT_MAX:]
-                self._looped = {**dict(recent), (host, port): one.probed_boot_us}
+                self._looped = {**dict(recent), (host, port): address.probed_boot_us}
         self.learn(profile.endpoint.host or host, profile.endpoint.gate_port, profile.node_id, turn.now.boot_us)
 
     # Searching for a cluster
@@ -343,9 +346,9 @@ class Admission:
     def formed(self, now_boot_us: int) -> None:
         """Contact the waiting agents immediately after this agent has formed a cluster, instead of waiting for their
         retries."""
-        waiting = sorted(self._addresses.values(), key=lambda one: one.next_boot_us)[:SEARCH_PROBES_MAX]
-        for one in waiting:
-            one.next_boot_us, one.delay_us = now_boot_us, PROBE_MIN_US
+        waiting = sorted(self._addresses.values(), key=lambda address: address.next_boot_us)[:SEARCH_PROBES_MAX]
+        for address in waiting:
+            address.next_boot_us, address.delay_us = now_boot_us, PROBE_MIN_US
         self._probe_boot_us = now_boot_us
 
     def answer_as_newcomer(self, profile: Profile, asker: str, now_boot_us: int) -> Wait:
@@ -359,7 +362,7 @@ class Admission:
         if self.formation.is_crowd() and (members := self._responding_members(now_boot_us)):
             return Wait(profile, "", why, gates=members, led=True, remembers=self._remembers())
         others = self.formation.others_forming(now_boot_us).keys() - {asker}
-        gates = [Endpoint(*place, 0, 0) for place, one in self._addresses.items() if one.node_id in others]
+        gates = [Endpoint(*place, 0, 0) for place, address in self._addresses.items() if address.node_id in others]
         return Wait(profile, "", why, gates=tuple(gates[:GATES_MAX]), remembers=self._remembers())
 
     def _responding_members(self, now_boot_us: int) -> tuple[Endpoint, ...]:
@@ -369,7 +372,7 @@ class Admission:
         """
         if now_boot_us >= self._admitting_until_us:
             return ()
-        places = [place for place, one in self._addresses.items() if one.has_cluster and one.admits]
+        places = [place for place, address in self._addresses.items() if address.has_cluster and address.admits]
         return tuple(Endpoint(*place, 0, 0) for place in places[:GATES_MAX])
 
 

@@ -130,7 +130,7 @@ class Formation:
         """Whether this agent is in a crowd, and too few have responded to tell that the crowd has no cluster."""
         if not self.is_crowd():
             return False
-        silent = {one.node_id for one in self._addresses.values() if one.is_silent} - self._forming.keys()
+        silent = {address.node_id for address in self._addresses.values() if address.is_silent} - self._forming.keys()
         return len(self._forming) <= max(len(silent), JOINING_PROBES_MAX)
 
     def _waits_for_join(self) -> bool:
@@ -138,15 +138,17 @@ class Formation:
 
         The wait ends when a --join address responds, or when another agent without a cluster is discovered.
         """
-        has_join_address = any(one.joined for one in self._addresses.values())
+        has_join_address = any(address.joined for address in self._addresses.values())
         return has_join_address and not self.join_answered and not self._forming and not self._remembers()
 
     def _ready_boot_us(self) -> int:
         look_us = REJOIN_SEARCH_US if self._remembers() else SEARCH_US
         if self.is_crowd():
-            look_us += SECOND_US * min(RANK_MAX, sum(one < self._node_id and self.may_form(one) for one in self.agents))
+            look_us += SECOND_US * min(
+                RANK_MAX, sum(node_id < self._node_id and self.may_form(node_id) for node_id in self.agents)
+            )
         return max(self.looking_boot_us + look_us, self.wait_until_us)
 
     def others_forming(self, now_boot_us: int) -> dict[str, bool]:
         """Return the other agents that are currently searching for a cluster, and whether each could form one."""
-        return {one: able for one, (seen, able) in self._forming.items() if now_boot_us - seen <= FORMING_US}
+        return {node_id: able for node_id, (seen, able) in self._forming.items() if now_boot_us - seen <= FORMING_US}

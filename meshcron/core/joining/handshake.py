@@ -246,7 +246,7 @@ class Handshake:
         pause_us = SECOND_US if self._leadership.term is not None else outsider_pause_us(members, is_led=not unled)
         sought: frozenset[str] = frozenset()
         if self._settings.node_id in self._ring.closed:  # a voter that has moved cannot tell this agent
-            sought = frozenset(one.node_id for one in self._known.roster() if one.voter)
+            sought = frozenset(member.node_id for member in self._known.roster() if member.voter)
         self._admission.probe(
             hello,
             is_reachable,
@@ -262,7 +262,9 @@ class Handshake:
     def _replica_hosts(self) -> frozenset[str]:
         """Return the addresses of the open replicas. A new agent there may reveal that this cluster has dissolved."""
         replicas = self._known.log_holders().difference(self._ring.closed)
-        return frozenset(host for one in self._known.roster() if one.node_id in replicas for host in hosts_of(one))
+        return frozenset(
+            host for member in self._known.roster() if member.node_id in replicas for host in hosts_of(member)
+        )
 
     def _is_connecting(self, node_id: str, now: Instant) -> bool:
         """Whether the first heartbeat of a member of a large cluster is probably on its way.
@@ -277,7 +279,9 @@ class Handshake:
         if needs_address or not self._known.is_large:
             return False
         if node_id not in self._awaited:
-            self._awaited = {one: since for one, since in self._awaited.items() if self._known.member(one)}
+            self._awaited = {
+                awaited_id: since for awaited_id, since in self._awaited.items() if self._known.member(awaited_id)
+            }
         return now.boot_us - self._awaited.setdefault(node_id, now.boot_us) < UNHEARD_US
 
     def found(self, event: Found, turn: Turn) -> None:
@@ -294,12 +298,14 @@ class Handshake:
         """
         hello, members = self._build_hello(), self._known.roster()
         replicas = self._known.log_holders() | {self._leadership.leader}
-        for one in members if hello.cluster else ():
-            if self._known.is_large and one.node_id not in replicas:
+        for member in members if hello.cluster else ():
+            if self._known.is_large and member.node_id not in replicas:
                 continue
-            if one.endpoint is not None and one.node_id != self._settings.node_id:
-                for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)
-                    turn.at_once(SendJoinRequest(host, one.endpoint.gate_port, hello))
+            if member.endpoint is not None and member.node_id != self._settings.node_id:
+                for host in reversed(
+                    hosts_of(member)
+                ):  # the runtime sends the last request first (runtime/peers/mesh.py)
+                    turn.at_once(SendJoinRequest(host, member.endpoint.gate_port, hello))
 
     # Receiving join requests
 
@@ -326,7 +332,7 @@ class Handshake:
             return self._reject_former_member(hello)
         if theirs:
             return self._answer_other_cluster(profile, Party(theirs, hello.unused, hello.size))
-        holder = next((one for one in self._known.roster() if one.name == hello.profile.name), None)
+        holder = next((known for known in self._known.roster() if known.name == hello.profile.name), None)
         if holder is not None and self._known.is_heard(holder.node_id, now):
             return Refused(f"a member named {holder.name!r} is alive; choose another name with --name")
         if not self._settings.can_vote:
@@ -372,7 +378,7 @@ class Handshake:
             return f"{why}; choose a shorter name with --name"
         if member is not None and member.public_key != profile.public_key:
             return "this node id is known with another key; start with an empty data directory"
-        if any(one.public_key == profile.public_key != "" for one in self._known.roster() if one is not member):
+        if any(known.public_key == profile.public_key != "" for known in self._known.roster() if known is not member):
             return "another member has this agent's key; start with an empty data directory"
         if member is not None and member.voter and not hello.cluster and not TRAITS[profile.ledger].survives_wipe:
             return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
@@ -416,13 +422,13 @@ class Handshake:
 
     def _admitting_gates(self, only: str = "") -> tuple[Endpoint, ...]:
         """Return the join endpoints of the members that can admit new agents, voters first, or those of one node id."""
-        able = [one for one in self._known.roster() if one.can_vote and only in ("", one.node_id)]
-        able.sort(key=lambda one: (not one.voter, one.number))
+        able = [member for member in self._known.roster() if member.can_vote and only in ("", member.node_id)]
+        able.sort(key=lambda member: (not member.voter, member.number))
         gates = [
-            (at, replace(one.endpoint, host=host))
-            for one in able
-            if one.endpoint is not None
-            for at, host in enumerate(hosts_of(one))
+            (at, replace(member.endpoint, host=host))
+            for member in able
+            if member.endpoint is not None
+            for at, host in enumerate(hosts_of(member))
         ]
         gates.sort(key=lambda gate: gate[0])  # every member's best address comes before any second-best address
         return tuple(gate for _, gate in gates)[:GATES_MAX]

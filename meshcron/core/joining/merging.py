@@ -130,8 +130,8 @@ class Merging:
 
     def _is_unused(self) -> bool:
         waiting = self._ledger.waiting_entries()
-        jobs = any(isinstance(one, entries.JobPut) for one in waiting)
-        tokens = any(isinstance(one, entries.TokenPut) and not one.token.node_id for one in waiting)
+        jobs = any(isinstance(entry, entries.JobPut) for entry in waiting)
+        tokens = any(isinstance(entry, entries.TokenPut) and not entry.token.node_id for entry in waiting)
         return self._state.unused and not jobs and not tokens
 
     def _missed_dissolution(self, wait: Wait, now: Instant) -> bool:
@@ -149,10 +149,10 @@ class Merging:
             or wait.cluster in ("", self._known.cluster)
         ):
             return False
-        able = [one for one in news.members if one.can_vote]
-        moved = any(one.name == wait.profile.name and one.node_id != wait.profile.node_id for one in able)
+        able = [member for member in news.members if member.can_vote]
+        moved = any(member.name == wait.profile.name and member.node_id != wait.profile.node_id for member in able)
         witnesses = (self._known.log_holders() | {self._leadership.leader}) - {self._settings.node_id}
-        return moved and not any(self._known.is_heard(one, now) for one in witnesses)
+        return moved and not any(self._known.is_heard(node_id, now) for node_id in witnesses)
 
     # Dissolution of this cluster
 
