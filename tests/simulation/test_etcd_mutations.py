@@ -97,7 +97,7 @@ MUTATIONS = (
         "a machine is removed after its forget_after",
         MemberChanges,
         "expire",
-        "not one.failed",
+        "not candidate.failed",
         "True",
         partial(members.test_an_offline_machine_is_removed_after_its_forget_after_time_and_can_join_again, "etcd"),
         "a machine was not forgotten",

@@ -111,7 +111,7 @@ class WriteRequests:
         if not isinstance(command, commands.RunJob) or not as_of_us(command.env):
             return False
         pending = (call.command for call in self._in_log.values())
-        return any(isinstance(one, commands.RunJob) and one.name == command.name for one in pending)
+        return any(isinstance(other, commands.RunJob) and other.name == command.name for other in pending)
 
     def _check_unchanged(self, command: commands.Command) -> None:
         """Raise PreconditionFailed if `command` replaces a resource that has changed since the caller read it.
@@ -121,7 +121,7 @@ class WriteRequests:
         if not isinstance(command, commands.PutResource) or (old := command.replaces) is None:
             return
         pending = (call.command for call in self._in_log.values())
-        may_change = any(isinstance(one, commands.PutResource | commands.DeleteResource) for one in pending)
+        may_change = any(isinstance(other, commands.PutResource | commands.DeleteResource) for other in pending)
         if may_change or self._state.resources.get((old.kind, old.name)) != old:
             raise PreconditionFailed(f"the {old.kind} {old.name!r} may have changed")
 

@@ -55,7 +55,7 @@ class ClockWatch:
         now, voters = turn.now, self._ledger.voters
         self.note_activity(now)
         walls_us = self._walls_us(voters, now)
-        if self._ring.is_overloaded(now.boot_us) or not all(self._is_fresh(one, now) for one in walls_us):
+        if self._ring.is_overloaded(now.boot_us) or not all(self._is_fresh(node_id, now) for node_id in walls_us):
             return False
         if 2 * len(walls_us) <= len(voters):
             return False  # too few heartbeats arrive; that does not mean that the clocks disagree
@@ -69,7 +69,7 @@ class ClockWatch:
             self._steps = StepDetector()
             return False
         ours_us, offset_us = self._clock.wall_us(now), self._clock.offset_us
-        step_us = self._steps.look(wall_us - ours_us, [one - ours_us for one in walls_us.values()], len(voters))
+        step_us = self._steps.look(wall_us - ours_us, [wall_us - ours_us for wall_us in walls_us.values()], len(voters))
         if not step_us:
             if not self._steps.is_counting:
                 self._clock.slew(now, wall_us)
@@ -92,12 +92,12 @@ class ClockWatch:
         """Report the members whose clocks differ from `wall_us`, the time that the voters agree on."""
         self._disagree, self._far_apart = False, 0
         names = {member.node_id: member.name for member in self._state.members.values()}
-        voters = [names.get(one, one) for one in self._ledger.voters]
-        walls_us = self._walls_us((one for one in names if self._is_fresh(one, turn.now)), turn.now)
+        voters = [names.get(node_id, node_id) for node_id in self._ledger.voters]
+        walls_us = self._walls_us((node_id for node_id in names if self._is_fresh(node_id, turn.now)), turn.now)
         ahead_us = {node_id: wall - wall_us for node_id, wall in walls_us.items()}
         problems = dict.fromkeys(sorted(self._state.wrong_clocks.difference(names.values())), "")
-        problems |= {names[one]: "" for one, ahead in ahead_us.items() if abs(ahead) <= AGREE_US}
-        online = (one for one in names if self._ring.is_heard(one, turn.now.boot_us))
+        problems |= {names[node_id]: "" for node_id, ahead in ahead_us.items() if abs(ahead) <= AGREE_US}
+        online = (node_id for node_id in names if self._ring.is_heard(node_id, turn.now.boot_us))
         for node_id in self.skew.look(ahead_us, online):
             problem = wrong_clock(names[node_id], ahead_us[node_id], voters)
             turn.at_once(Alarm("clock_wrong", f"{problem}. Check that NTP is running"))
@@ -113,7 +113,9 @@ class ClockWatch:
         """
         state = self._state
         changes = tuple((name, text) for name, text in problems.items() if bool(text) != (name in state.wrong_clocks))
-        is_wanted = state.protocol >= Change.CLOCK_EVENTS and any("clock" in one.on for one in state.receivers.values())
+        is_wanted = state.protocol >= Change.CLOCK_EVENTS and any(
+            "clock" in receiver.on for receiver in state.receivers.values()
+        )
         if changes and is_wanted:
             times = self._clock.cluster_us(turn.now), self._clock.wall_us(turn.now)
             self._ledger.propose(entries.MachineStates(*times, clocks=changes[:CLOCKS_MAX]), turn)

@@ -175,8 +175,12 @@ class Dispatch:
         self._fence = fence
         self._pending.clear()
         self._resend.clear()
-        ordered = (one for one in self._state.open.values() if not one.is_ping and (one.stop or not one.is_local))
-        self._unsent = deque(one.id for one in sorted(ordered, key=_urgency))
+        ordered = (
+            execution
+            for execution in self._state.open.values()
+            if not execution.is_ping and (execution.stop or not execution.is_local)
+        )
+        self._unsent = deque(execution.id for execution in sorted(ordered, key=_urgency))
         for _, id_ in self._state.late_order:
             self._keep_kill(self._state.late[id_].lost)
         self.woke(turn)
@@ -262,7 +266,7 @@ class Dispatch:
         bytes_of = self._bytes_with_spec if with_specs else order_bytes
         for node_id, theirs in by_node.items():
             for some in chunked(theirs, bytes_of, MESSAGE_ITEMS_BYTES, ORDERS_PER_MESSAGE):
-                specs = {one.digest: self._spec_of(one) for one in some} if with_specs else {}
+                specs = {execution.digest: self._spec_of(execution) for execution in some} if with_specs else {}
                 turn.at_once(Send(node_id, self._run(cluster_us, tuple(some), tuple(specs.values()))))
 
     def _run(self, cluster_us: int, orders: tuple[Order, ...], specs: tuple[Spec, ...]) -> Run:
@@ -397,7 +401,9 @@ class Dispatch:
 
     def lost(self, turn: Turn) -> list[ResultItem]:
         """Return the results of the executions that the leader gives up, and repeat the orders that are overdue."""
-        self._unsent += self._losses.to_repeat(turn.now, lambda one: (one.id, bool(one.stop)) not in self._pending)
+        self._unsent += self._losses.to_repeat(
+            turn.now, lambda execution: (execution.id, bool(execution.stop)) not in self._pending
+        )
         return self._losses.lost(turn.now)[:ORDERS_PER_MESSAGE]
 
     def kill_lost(self, is_heard: Callable[[str], bool], turn: Turn) -> None:
@@ -406,7 +412,7 @@ class Dispatch:
         The machine may only have been cut off from the network. The process may then still be running, although its
         lock was released.
         """
-        self._send_stops([one for one in self._lost_kills.values() if is_heard(one.node_id)], turn)
+        self._send_stops([execution for execution in self._lost_kills.values() if is_heard(execution.node_id)], turn)
 
     # Retransmission
 
@@ -448,7 +454,7 @@ class Dispatch:
         if self._state.protocol < Change.WAITING_RUNS:
             return
         lost = (self._state.late[id_].lost for _, id_ in self._state.late_order)
-        self._send_stops([replace(one, stop="leave") for one in lost if one.node_id == node_id], turn)
+        self._send_stops([replace(execution, stop="leave") for execution in lost if execution.node_id == node_id], turn)
 
     def _may_be_unstarted(self, node_id: str, execution_id: str) -> bool:
         """Whether the leader's records agree that a lost execution on this agent may never have started.

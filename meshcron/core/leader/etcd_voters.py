@@ -29,10 +29,14 @@ def etcd_voters(
 
     A member without an entry in `health` is not eligible.
     """
-    eligible = [one for one in members if one.can_vote and not one.leaving and NAME_TAKEN not in one.name]
-    chosen = [one for one in eligible if _qualifies(health.get(one.node_id), is_voter=one.node_id in voters)]
-    chosen.sort(key=lambda one: (one.node_id not in voters, -one.priority, one.number))
-    return frozenset([leader, *(one.node_id for one in chosen)][: max(SIZES)])
+    eligible = [
+        member for member in members if member.can_vote and not member.leaving and NAME_TAKEN not in member.name
+    ]
+    chosen = [
+        member for member in eligible if _qualifies(health.get(member.node_id), is_voter=member.node_id in voters)
+    ]
+    chosen.sort(key=lambda member: (member.node_id not in voters, -member.priority, member.number))
+    return frozenset([leader, *(member.node_id for member in chosen)][: max(SIZES)])
 
 
 def _qualifies(health: VoterHealth | None, *, is_voter: bool) -> bool:

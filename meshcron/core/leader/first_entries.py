@@ -20,7 +20,7 @@ def ledger_entries(settings: Settings, state: State, waiting: Iterable[Entry]) -
     `waiting` holds the entries that are not applied yet. The protocol is raised without waiting for the members: only a
     new or recovered cluster changes its ledger. A leader with an empty database needs the members' tags in the log.
     """
-    named = [state.ledger, *(one.ledger for one in waiting if isinstance(one, entries.LedgerSet))]
+    named = [state.ledger, *(entry.ledger for entry in waiting if isinstance(entry, entries.LedgerSet))]
     if named[-1] == settings.ledger:
         return []
     entry = entries.LedgerSet(settings.ledger)
@@ -34,7 +34,7 @@ def self_admission(member: Member, settings: Settings, state: State, cluster_us:
     A member with the same name is removed: it did not take the leadership, although it had the first chance. The other
     members stay, and become voters again if they are online.
     """
-    namesake = next((one for one in state.members.values() if one.name == member.name), None)
+    namesake = next((known for known in state.members.values() if known.name == member.name), None)
     tokens = (local_token(settings.local_token, member),) if settings.local_token else ()
     member = replace(member, number=state.last_number + 1, voter=False)
     admission: list[Entry] = [

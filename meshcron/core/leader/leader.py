@@ -236,7 +236,7 @@ class LeaderTerm:
     def _update_candidates(self, turn: Turn) -> None:
         """Rebuild the list of members that may be selected for runs, with their last reported tags."""
         members = self._state.members
-        self._candidates = {number: self._candidate(one) for number, one in members.items() if not one.leaving}
+        self._candidates = {number: self._candidate(member) for number, member in members.items() if not member.leaving}
         self._list_candidates(turn)
 
     def _list_candidates(self, turn: Turn) -> None:
@@ -255,24 +255,26 @@ class LeaderTerm:
         number, node_id = member.number, member.node_id
         beat = self._ring.beat_of(node_id)
         if node_id == self._settings.node_id:
-            one = Candidate(
+            candidate = Candidate(
                 number, self._known.tags, self._known.facts, node_id=node_id, stopping=self._runner.stopping
             )
         elif profile := beat.profile if beat else self._member_changes.newcomer(node_id):
             stopping = beat is not None and beat.stopping
             failed = node_id in self._ring.failed
             is_cut_off = not failed and self._ring.is_cut_off(node_id)
-            one = Candidate(
+            candidate = Candidate(
                 number, profile.tags, profile.facts, failed, node_id, stopping=stopping, is_cut_off=is_cut_off
             )
         else:
-            one = self._unheard(member)
+            candidate = self._unheard(member)
         only_reports = self._runner.only_reports if node_id == self._settings.node_id else beat and beat.only_reports
         # Until the log says that a machine is awake, its open executions hold nothing back.
         if only_reports or node_id in self._state.asleep:
-            one = replace(one, failed=True)
+            candidate = replace(candidate, failed=True)
         assigned = self._state.assigned.get(member.name)
-        return one, replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one
+        return candidate, replace(
+            candidate, tags=effective_tags(candidate.tags, assigned.items())
+        ) if assigned else candidate
 
     def _unheard(self, member: Member) -> Candidate:
         """Build the Candidate for a member from which no heartbeat has arrived since this agent started.

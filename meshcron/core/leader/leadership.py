@@ -90,7 +90,9 @@ class Leadership:
         Once the recovery is recorded, the agent takes part in elections like any other voter.
         """
         recorded = [self._state.generation]
-        recorded += [one.generation for one in self._ledger.waiting_entries() if isinstance(one, entries.Recovered)]
+        recorded += [
+            entry.generation for entry in self._ledger.waiting_entries() if isinstance(entry, entries.Recovered)
+        ]
         return bool(self._state.cluster) and max(recorded) < self._settings.generation
 
     def elected(self, clocks: Clocks, turn: Turn) -> None:
@@ -108,7 +110,7 @@ class Leadership:
         walls = sorted(clocks.walls_us.values())
         median_us = walls[(len(walls) - 1) // 2]
         self._clock.lead(turn.now, reading, clocks.marks_cluster_us.values(), median_us)
-        formed = next((one for one in waiting if isinstance(one, entries.Formed)), None)
+        formed = next((entry for entry in waiting if isinstance(entry, entries.Formed)), None)
         if not self._state.cluster and not self._settings.traits.leader_admits_itself:
             self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
         generation = self._fencing.fence.generation

@@ -102,16 +102,16 @@ class Losses:
         """
         before, self._asked_boot_us, found = self._asked_boot_us, {}, []
         cluster_us = self._clock.cluster_us(now)
-        for one in self._state.open.values():
-            if one.status is not Status.ARMED or not self._is_overdue(one, cluster_us):
+        for execution in self._state.open.values():
+            if execution.status is not Status.ARMED or not self._is_overdue(execution, cluster_us):
                 continue
-            if not self._availability.is_heard(one.node_id, now) and self.waits_for_sleep(one):
+            if not self._availability.is_heard(execution.node_id, now) and self.waits_for_sleep(execution):
                 continue
-            asked_us = before.get(one.id)
-            if asked_us is None or (is_acknowledged(one) and now.boot_us - asked_us >= self._lost_us // REPEATS):
-                found.append(one.id)
+            asked_us = before.get(execution.id)
+            if asked_us is None or (is_acknowledged(execution) and now.boot_us - asked_us >= self._lost_us // REPEATS):
+                found.append(execution.id)
                 asked_us = now.boot_us
-            self._asked_boot_us[one.id] = asked_us
+            self._asked_boot_us[execution.id] = asked_us
         return found
 
     def _is_overdue(self, armed: Execution, cluster_us: int) -> bool:
@@ -132,10 +132,16 @@ class Losses:
         away = {node_id for node_id, one_us in silent_us.items() if one_us > self._lost_us}
         ignored = {id_ for id_, asked_us in self._asked_boot_us.items() if now.boot_us - asked_us > self._lost_us}
         suspects = (
-            one for one in self._state.open.values() if not one.is_ping and (one.node_id in away or one.id in ignored)
+            execution
+            for execution in self._state.open.values()
+            if not execution.is_ping and (execution.node_id in away or execution.id in ignored)
         )
         cluster_us = self._clock.cluster_us(now)
-        return [item for one in suspects if (item := self._result(one, cluster_us, silent_us[one.node_id]))]
+        return [
+            item
+            for execution in suspects
+            if (item := self._result(execution, cluster_us, silent_us[execution.node_id]))
+        ]
 
     def _result(self, execution: Execution, cluster_us: int, silent_us: int) -> ResultItem | None:
         """Return the result of an execution whose agent does not respond, or None if the leader still waits.

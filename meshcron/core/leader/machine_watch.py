@@ -47,12 +47,16 @@ class MachineWatch:
         leader."""
         seen, members = self._joined_boot_us, self._state.members
         first_us = turn.now.boot_us if seen else 0
-        self._joined_boot_us = {one.node_id: seen.get(one.node_id, first_us) for one in members.values()}
+        self._joined_boot_us = {member.node_id: seen.get(member.node_id, first_us) for member in members.values()}
         if self._is_proposed or not self._ledger.can_propose(turn.now.boot_us):
             return
         if not self._ledger.speaks(entries.MachineStates) or led_us < self._settled_us():
             return
-        watched = [members[one.number] for one in candidates if one.number in members and self._is_watched(one)]
+        watched = [
+            members[candidate.number]
+            for candidate in candidates
+            if candidate.number in members and self._is_watched(candidate)
+        ]
         empty = entries.MachineStates(self._clock.cluster_us(turn.now), self._clock.wall_us(turn.now))
         if (outage := self._outages.open) is not None:
             entry = self._end_of(outage, watched, empty, turn)
@@ -71,18 +75,22 @@ class MachineWatch:
         """Return how long a machine must be continuously online before it is reported as back."""
         return min(self._settings.timing.stable_us, self._settings.down_after_us)
 
-    def _is_watched(self, one: Candidate) -> bool:
-        return not is_sometimes_offline(one.facts) and NAME_TAKEN not in self._state.members[one.number].name
+    def _is_watched(self, candidate: Candidate) -> bool:
+        return (
+            not is_sometimes_offline(candidate.facts) and NAME_TAKEN not in self._state.members[candidate.number].name
+        )
 
     def _down(self, watched: list[Member], led_us: int, turn: Turn) -> tuple[tuple[str, int], ...]:
         down_after_us = self._settings.down_after_us
         is_contended = any(
-            {"machine_down", "machine_up"}.intersection(one.on) for one in self._state.receivers.values()
+            {"machine_down", "machine_up"}.intersection(receiver.on) for receiver in self._state.receivers.values()
         )
         if not is_contended or led_us < min(GRACE_US, down_after_us):
             return ()
-        failed = (one for one in watched if one.node_id in self._ring.failed and one.name not in self._state.down)
-        silent = ((one.name, self._silent_us(one.node_id, turn.now.boot_us)) for one in failed)
+        failed = (
+            member for member in watched if member.node_id in self._ring.failed and member.name not in self._state.down
+        )
+        silent = ((member.name, self._silent_us(member.node_id, turn.now.boot_us)) for member in failed)
         wall_us = self._clock.wall_us(turn.now)
         return tuple((name, wall_us - silent_us) for name, silent_us in silent if silent_us >= down_after_us)
 
@@ -96,7 +104,7 @@ class MachineWatch:
             return node_id == self._settings.node_id or heard_us >= self._settled_us()
 
         members = self._state.members.values()
-        return tuple(one.name for one in members if one.name in self._state.down and is_back(one.node_id))
+        return tuple(member.name for member in members if member.name in self._state.down and is_back(member.node_id))
 
     def _end_of(
         self, outage: Outage, watched: list[Member], empty: entries.MachineStates, turn: Turn
@@ -109,7 +117,11 @@ class MachineWatch:
         if outage.sender in self._state.down:  # only the sender was partitioned, and its own `machine_up` follows
             return replace(empty, outage=outage)
         own, now_us = self._settings.node_id, turn.now.boot_us
-        named = [one for one in self._state.members.values() if one.name in outage.offline]
-        up = tuple(one.name for one in named if one.node_id == own or self._ring.is_heard(one.node_id, now_us))
-        down = tuple((one.name, outage.since_wall_us) for one in named if one in watched and one.name not in up)
+        named = [member for member in self._state.members.values() if member.name in outage.offline]
+        up = tuple(
+            member.name for member in named if member.node_id == own or self._ring.is_heard(member.node_id, now_us)
+        )
+        down = tuple(
+            (member.name, outage.since_wall_us) for member in named if member in watched and member.name not in up
+        )
         return replace(empty, outage=outage, down=down, up=up or (self._settings.name,))

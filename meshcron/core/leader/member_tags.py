@@ -40,9 +40,9 @@ class TagRecorder:
         """Return the entry that brings the log up to date, as far as one entry can, or None if it is."""
         items: list[Described] = []
         size = 0
-        for one in candidates:
-            described = Described(one.number, one.tags, one.facts)
-            if not one.is_heard or self._state.described.get(one.number) == described:
+        for candidate in candidates:
+            described = Described(candidate.number, candidate.tags, candidate.facts)
+            if not candidate.is_heard or self._state.described.get(candidate.number) == described:
                 continue
             bytes_ = json_bytes(described)
             if bytes_ <= DESCRIBED_BYTES_MAX and size + bytes_ <= ENTRY_ITEMS_BYTES:

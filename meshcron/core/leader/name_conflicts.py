@@ -25,7 +25,7 @@ class NameConflicts:
 
     def requested(self, profile: Profile, turn: Turn) -> None:
         """Check the name in the join request of an agent that may not be a member."""
-        holder = next((one for one in self._known.roster() if one.name == profile.name), None)
+        holder = next((member for member in self._known.roster() if member.name == profile.name), None)
         if holder is None or self._known.member(profile.node_id) or not self._known.is_heard(holder.node_id, turn.now):
             return
         if holder.endpoint == profile.endpoint:

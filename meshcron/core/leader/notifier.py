@@ -162,16 +162,16 @@ class Notifier:
         may_hold = head.tried_us and not (head.message or head.error or self._state.notices.is_half_full(queue))
         if due_us is None or due_us >= until_us or not may_hold:
             return due_us
-        others = dropwhile(lambda one: one.notice.event == "recovery", queue.waiting.values())
-        others_us = Queue(head, {one.number: self._with_backoff(one) for one in others}).due_us(alone=False)
+        others = dropwhile(lambda queued: queued.notice.event == "recovery", queue.waiting.values())
+        others_us = Queue(head, {queued.number: self._with_backoff(queued) for queued in others}).due_us(alone=False)
         if others_us is not None and until_us <= now_us < others_us:
             self._released[head.address] = now_us
         return until_us if others_us is None else min(until_us, others_us)
 
-    def _with_backoff(self, one: QueuedNotice) -> QueuedNotice:
+    def _with_backoff(self, queued: QueuedNotice) -> QueuedNotice:
         """A recovery that has replaced a held one has inherited its time. It must still wait for its own failure."""
-        track = one.notice.event == "recovery" and self._state.tracks.get(self._state.uids.get(one.notice.job, 0))
-        return replace(one, due_cluster_us=max(one.due_cluster_us, track.held_us("failure"))) if track else one
+        track = queued.notice.event == "recovery" and self._state.tracks.get(self._state.uids.get(queued.notice.job, 0))
+        return replace(queued, due_cluster_us=max(queued.due_cluster_us, track.held_us("failure"))) if track else queued
 
     def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
         """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the
@@ -231,7 +231,7 @@ class Notifier:
         if not self._state.receivers or not self._ledger.can_propose(turn.now.boot_us):
             return
         self._summaries(turn)
-        self._overdue = {one for one in self._overdue if one[1] in self._state.run_open}
+        self._overdue = {reported for reported in self._overdue if reported[1] in self._state.run_open}
         now_us = self._clock.cluster_us(turn.now)
         if not self._to_check:
             self._to_check = list(self._state.open)
@@ -239,9 +239,9 @@ class Notifier:
         still_open = (self._state.open[id_] for id_ in some if id_ in self._state.open)
         awake_us = self._awake_us(turn.now) if some else {}
         items = (
-            self._overdue_item(one, now_us, awake_us.get(one.node_id, INDEFINITE_US))
-            for one in still_open
-            if not one.is_backfill
+            self._overdue_item(execution, now_us, awake_us.get(execution.node_id, INDEFINITE_US))
+            for execution in still_open
+            if not execution.is_backfill
         )
         if found := tuple(filter(None, items)):
             self._ledger.propose(entries.Overdue(now_us, found), turn)

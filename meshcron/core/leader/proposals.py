@@ -187,7 +187,9 @@ class Proposals:
 
     def _member(self, name: str) -> Member:
         """Return a member by its name or node id. Raises NotFound."""
-        member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
+        member = next(
+            (member for member in self._state.members.values() if name in (member.name, member.node_id)), None
+        )
         if member is None:
             raise NotFound("member", name)
         return member
@@ -366,7 +368,11 @@ class Proposals:
     def _check_unused(self, command: commands.DeleteResource) -> None:
         """Raise Conflict if jobs refer to the receiver being deleted, because they would lose their notifications."""
         jobs = self._state.jobs.values() if command.kind == "receiver" else ()
-        names = sorted(one.job.name for one in jobs if one.job.notify and command.name in (one.job.notify.to or ()))
+        names = sorted(
+            job_state.job.name
+            for job_state in jobs
+            if job_state.job.notify and command.name in (job_state.job.notify.to or ())
+        )
         if names:
             some = ", ".join(names[:NAMES_MAX]) + (", ..." if len(names) > NAMES_MAX else "")
             raise Conflict("name", f"jobs use the receiver {command.name!r}: {some}", "change their notify field first")
@@ -416,9 +422,11 @@ class Proposals:
     def _online_node_id(self, name: str, job: Job) -> str:
         """Return the node id of a machine selected by name. Raises InvalidRequest if it is unknown, Conflict if it is
         offline and the job does not wake it."""
-        member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
+        member = next(
+            (member for member in self._state.members.values() if name in (member.name, member.node_id)), None
+        )
         if member is None:
-            there = ", ".join(sorted(one.name for one in self._state.members.values())[:NAMES_MAX])
+            there = ", ".join(sorted(member.name for member in self._state.members.values())[:NAMES_MAX])
             raise InvalidRequest("agents", f"no machine named {name!r}", f"the machines are {there}")
         if member.node_id in self._intents.failed and not job.wake:
             raise Conflict("agents", f"machine {name!r} is offline; nothing was started", "start it, or choose another")

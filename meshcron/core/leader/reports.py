@@ -85,11 +85,16 @@ class Reports:
     def started(self, sender: str, message: StartedReport, turn: Turn) -> None:
         if not self._started:
             self._started_boot_us = turn.now.boot_us
-        theirs = [one for one in message.items if sender in {self._node_id, owner(self._state, one.execution_id)}]
-        theirs = [one for one in theirs if not self._is_running(one.execution_id)]
+        theirs = [
+            report for report in message.items if sender in {self._node_id, owner(self._state, report.execution_id)}
+        ]
+        theirs = [report for report in theirs if not self._is_running(report.execution_id)]
         ahead_us = self._ahead_us(sender)
         self._started.update(
-            {one.execution_id: replace(one, started_wall_us=one.started_wall_us - ahead_us) for one in theirs}
+            {
+                report.execution_id: replace(report, started_wall_us=report.started_wall_us - ahead_us)
+                for report in theirs
+            }
         )
 
     def _is_running(self, execution_id: str) -> bool:

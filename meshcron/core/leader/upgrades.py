@@ -97,13 +97,16 @@ class Upgrades:
 
     def _others(self) -> dict[str, Member]:
         """The other members by node id, including those whose admission is not applied yet."""
-        admitted = (one.member for one in self._ledger.waiting_entries() if isinstance(one, entries.MemberPut))
+        admitted = (entry.member for entry in self._ledger.waiting_entries() if isinstance(entry, entries.MemberPut))
         members = (*self._state.members.values(), *admitted)
-        return {one.node_id: one for one in members if one.node_id != self._settings.node_id}
+        return {member.node_id: member for member in members if member.node_id != self._settings.node_id}
 
     def _reported(self) -> dict[str, int]:
         """The protocol that each other member last reported, by node id; 0 = unknown."""
-        return {one: self._shared.reported_protocol(one) or self._joining.get(one, 0) for one in self._others()}
+        return {
+            node_id: self._shared.reported_protocol(node_id) or self._joining.get(node_id, 0)
+            for node_id in self._others()
+        }
 
     def _usable(self) -> int:
         own = self._settings.protocol_schema.protocol
@@ -130,11 +133,11 @@ class Upgrades:
 
 
 def _stores(wanted: Sequence[Entry], kind: str) -> bool:
-    return any(isinstance(one, entries.ResourcePut) and one.resource.kind == kind for one in wanted)
+    return any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == kind for entry in wanted)
 
 
 def _has_parents(wanted: Sequence[Entry]) -> bool:
-    return any(isinstance(one, entries.JobPut) and one.job.parent_jobs for one in wanted)
+    return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 
 
 def _older_pause(wanted: Sequence[Entry]) -> list[Entry]:

@@ -48,7 +48,7 @@ class Availability:
         """
         voters = self._ledger.voters
         needed = len(voters) // 2 + 1 if self._settings.traits.needs_majority else 1
-        return len(voters) == 1 or sum(self._has_caught_up(one, now) for one in voters - absent) >= needed
+        return len(voters) == 1 or sum(self._has_caught_up(node_id, now) for node_id in voters - absent) >= needed
 
     def _has_caught_up(self, node_id: str, now: Instant) -> bool:
         if node_id == self.leader:

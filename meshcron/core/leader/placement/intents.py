@@ -37,9 +37,9 @@ NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"
 
 
-def avoids(job: Job, one: Candidate) -> bool:
+def avoids(job: Job, candidate: Candidate) -> bool:
     """Whether a job prefers other machines, because a run that falls asleep on this one would stop it everywhere."""
-    return is_sometimes_offline(one.facts) and _is_exclusive(job) and moves_between_machines(job)
+    return is_sometimes_offline(candidate.facts) and _is_exclusive(job) and moves_between_machines(job)
 
 
 def _is_exclusive(job: Job) -> bool:
@@ -100,13 +100,13 @@ class IntentBuilder:
         self._decided.subtract(number for intent in intents for number in intent.targets)
         self._decided = +self._decided  # drop zero counts, since member numbers are never reused
 
-    def _load(self, one: Candidate) -> int:
+    def _load(self, candidate: Candidate) -> int:
         """Return a member's load: the number of its proposed and unfinished executions, whether started or not.
 
         The running count in heartbeats is not used: it is a quarter of a second old, and the number of slots is
         unknown.
         """
-        return self._state.open_on[one.node_id] + self._decided[one.number]
+        return self._state.open_on[candidate.node_id] + self._decided[candidate.number]
 
     def _cost(self, state: JobState) -> Callable[[Candidate], int]:
         """Return the function by which a job ranks the online machines."""
@@ -114,12 +114,21 @@ class IntentBuilder:
         job = state.job
         if not closed and not _is_exclusive(job):
             return self._load
-        return lambda one: self._load(one) + DRAINED_LOAD * (one.node_id in closed) + SLEEPER_LOAD * avoids(job, one)
+        return lambda candidate: (
+            self._load(candidate) + DRAINED_LOAD * (candidate.node_id in closed) + SLEEPER_LOAD * avoids(job, candidate)
+        )
 
     def least_busy(self, job: Job, candidates: Iterable[Candidate]) -> Candidate | None:
         """Return the candidate with the smallest load, preferably one that the job does not avoid."""
         return min(
-            candidates, key=lambda one: (one.is_cut_off, avoids(job, one), self._load(one), one.number), default=None
+            candidates,
+            key=lambda candidate: (
+                candidate.is_cut_off,
+                avoids(job, candidate),
+                self._load(candidate),
+                candidate.number,
+            ),
+            default=None,
         )
 
     def entry(self, now: Instant, intents: list[Intent], call: str = "", *, named: bool = False) -> entries.Intents:
@@ -234,7 +243,7 @@ class IntentBuilder:
         """Return the members that are paused at `wall_us`, with their pauses, by member number."""
         if not self._state.paused_parts:
             return {}
-        found = {one.number: self.quiet.of_machine(one, wall_us) for one in self.candidates}
+        found = {candidate.number: self.quiet.of_machine(candidate, wall_us) for candidate in self.candidates}
         return {number: quiet for number, quiet in found.items() if quiet}
 
     def held_of(self, job: Job, wall_us: int, *, tick_wall_us: int = 0) -> list[Quiet | None]:
@@ -247,7 +256,9 @@ class IntentBuilder:
             return []
         skipped = self._paused(tick_wall_us) if tick_wall_us else {}
         return [
-            paused.get(one.number) for one in self.candidates if matches(job.tags, one) and one.number not in skipped
+            paused.get(candidate.number)
+            for candidate in self.candidates
+            if matches(job.tags, candidate) and candidate.number not in skipped
         ]
 
     def held(self, node_ids: str, wall_us: int) -> list[Quiet | None]:
@@ -256,7 +267,10 @@ class IntentBuilder:
 
     def is_unmatched(self, job: Job, node_id: str) -> bool:
         """Whether a machine is known to match no longer, because its tags or the job's have changed."""
-        return any(one.node_id == node_id and one.is_heard and not matches(job.tags, one) for one in self.candidates)
+        return any(
+            candidate.node_id == node_id and candidate.is_heard and not matches(job.tags, candidate)
+            for candidate in self.candidates
+        )
 
     def must_move(self, job: Job, node_id: str) -> bool:
         """Whether a retry has a choice of machines, and its previous machine has left or no longer matches."""
@@ -265,13 +279,13 @@ class IntentBuilder:
     def selects_awaited(self, state: JobState) -> bool:
         """Whether a manual run would select a member whose first heartbeat may still arrive."""
         down = self._selected(state, "manual", "", {}).down if self.awaited else ()
-        return any(one.number in down for one in self.awaited)
+        return any(candidate.number in down for candidate in self.awaited)
 
     def _selected(self, state: JobState, trigger: Trigger, node_id: str, paused: Mapping[int, Quiet]) -> Selected:
         """Select the members for a run. Paused members come last, because even an offline one can catch up."""
         if trigger == "reboot":
             # The agent has just started, so ignore the failure detector, whose result may be older.
-            return Selected(tuple(one.number for one in self._alone(node_id)), ())
+            return Selected(tuple(candidate.number for candidate in self._alone(node_id)), ())
         candidates, cost = self.candidates, self._cost(state)
         if self.awaited:  # only manual runs are decided meanwhile
             candidates = candidates + self.awaited
@@ -279,7 +293,11 @@ class IntentBuilder:
             candidates = _with_pauses(candidates, paused)
         if state.job.wake:  # among offline machines, prefer one that may be woken
             obstacle = self.neighbors.obstacle
-            return select(state.job.tags, candidates, lambda one: bool(obstacle(one)) if one.failed else cost(one))
+            return select(
+                state.job.tags,
+                candidates,
+                lambda candidate: bool(obstacle(candidate)) if candidate.failed else cost(candidate),
+            )
         # A run in a container has one execution, which moves to the right machine while it waits.
         return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
 
@@ -293,7 +311,7 @@ class IntentBuilder:
 
     def _alone(self, node_id: str) -> list[Candidate]:
         """Return a list with the one candidate that has this node id, or an empty list if it is no longer a member."""
-        found = [one for one in self.candidates if one.node_id == node_id]
+        found = [candidate for candidate in self.candidates if candidate.node_id == node_id]
         member = self._state.member_of(node_id)
         if member is not None and not found:
             # A member without a heartbeat yet counts as failed only after its grace period.
@@ -309,7 +327,7 @@ class IntentBuilder:
         late = self._state.late.get(run.subject_id) if run else None
         if late is None or self._state.ends_at_shutdown(late.lost):
             return None
-        has_failed = any(one.failed for one in self._alone(late.lost.node_id))
+        has_failed = any(candidate.failed for candidate in self._alone(late.lost.node_id))
         return self._other(state, late.run_id, late.lost.node_id, paused) if has_failed else None
 
     def _for_retry(self, state: JobState, run_id: str, node_id: str, paused: Container[int]) -> Selected:
@@ -332,6 +350,10 @@ class IntentBuilder:
         if not may_move:
             return None
         taken = {node_id, *self._state.machines_of(run_id)}
-        others = [one for one in self.candidates if not (one.node_id in taken or one.failed or one.number in excluded)]
+        others = [
+            candidate
+            for candidate in self.candidates
+            if not (candidate.node_id in taken or candidate.failed or candidate.number in excluded)
+        ]
         selected = select(state.job.tags, others, self._cost(state), at_most=1)
         return selected if selected.targets else None

@@ -15,8 +15,8 @@ addresses."""
 NO_MAC = "no MAC address is known"
 
 
-def _networks_of(one: Candidate) -> list[IPv4Network]:
-    return list(dict.fromkeys(interface.network for interface in interfaces_of(one.facts.get(MAC_TAG, ""))))
+def _networks_of(candidate: Candidate) -> list[IPv4Network]:
+    return list(dict.fromkeys(interface.network for interface in interfaces_of(candidate.facts.get(MAC_TAG, ""))))
 
 
 class Neighbors:
@@ -25,9 +25,9 @@ class Neighbors:
     def __init__(self, candidates: Sequence[Candidate]) -> None:
         self.candidates = candidates
         self._online: dict[IPv4Network, list[Candidate]] = {}
-        for one in candidates:
-            for network in () if one.failed or one.stopping else _networks_of(one):
-                self._online.setdefault(network, []).append(one)
+        for candidate in candidates:
+            for network in () if candidate.failed or candidate.stopping else _networks_of(candidate):
+                self._online.setdefault(network, []).append(candidate)
 
     def senders(self, target: Candidate, rotation: int = 0) -> tuple[int, ...]:
         """Return the numbers of the members that are to wake `target`. Another `rotation` selects other members."""
@@ -36,7 +36,7 @@ class Neighbors:
         for network, online in self._online.items():
             if any(map(network.overlaps, networks)):
                 some = (online[(rotation + step) % len(online)] for step in range(SENDERS_MAX))
-                found.update(one.number for one in some)
+                found.update(sender.number for sender in some)
         return tuple(sorted(found - {target.number}))
 
     def obstacle(self, target: Candidate) -> str:

@@ -21,7 +21,9 @@ def check_not_open(
     def would_use(node_id: str) -> bool:
         """Either the request or the open run may leave the choice of machines to the job's tags."""
         if not node_id:
-            return not node_ids or not all(intents.is_unmatched(job.job, one) for one in node_ids.split())
+            return not node_ids or not all(
+                intents.is_unmatched(job.job, requested_id) for requested_id in node_ids.split()
+            )
         if node_ids:
             return node_id in node_ids.split()
         return not intents.is_unmatched(job.job, node_id) and (job.job.wake or node_id not in intents.failed)

@@ -89,7 +89,7 @@ class QuietTimes:
 
         The previous leader may have sent runs to the agents that are now suppressed.
         """
-        self._changed = {one.uid for one in self._state.open.values() if one.status is Status.ARMED}
+        self._changed = {execution.uid for execution in self._state.open.values() if execution.status is Status.ARMED}
         self._records.clear()
         self._ended = None
 
@@ -98,11 +98,11 @@ class QuietTimes:
 
         Also remember each job's latest record of skipped runs, for `joins`.
         """
-        for one in applied.closed:
-            if one.status is Status.SKIPPED and one.until_wall_us:
-                self._records[one.uid] = one
+        for execution in applied.closed:
+            if execution.status is Status.SKIPPED and execution.until_wall_us:
+                self._records[execution.uid] = execution
             else:
-                self._records.pop(one.uid, None)
+                self._records.pop(execution.uid, None)
         self._changed.update(applied.revised)
         match entry:
             case entries.JobPut():
@@ -127,18 +127,23 @@ class QuietTimes:
         if not self._changed:
             return []
         changed, self._changed = self._changed, set()
-        machines = {one.node_id: one for one in candidates}
+        machines = {candidate.node_id: candidate for candidate in candidates}
         found: dict[str, list[str]] = {}
         for uid in sorted(changed):
             job = self._state.jobs.get(uid)
             for id_ in sorted(job.open_ids) if job else ():
-                one = self._state.open[id_]
-                if job is None or one.status is not Status.ARMED or one.stop or one.trigger == "manual":
+                execution = self._state.open[id_]
+                if (
+                    job is None
+                    or execution.status is not Status.ARMED
+                    or execution.stop
+                    or execution.trigger == "manual"
+                ):
                     continue
-                if one.is_check and self._state.has_one_waiting_model:  # its run waits for the pause afterwards
+                if execution.is_check and self._state.has_one_waiting_model:  # its run waits for the pause afterwards
                     continue
-                due_us = one.due_cluster_us + offset_us
-                machine = machines.get(one.node_id)
+                due_us = execution.due_cluster_us + offset_us
+                machine = machines.get(execution.node_id)
                 of_job = guard.attempt(self.of_job, job, due_us)
                 if quiet := of_job or (self.of_machine(machine, due_us) if machine else None):
                     found.setdefault(quiet.reason, []).append(id_)

@@ -48,19 +48,28 @@ def select(
     then those cut off, failed ones and paused ones are selected only if there are too few others.
     """
     wanted = without_counts(tags)
-    matching = [one for one in candidates if has_tags(wanted, one.tags, one.facts)]
+    matching = [candidate for candidate in candidates if has_tags(wanted, candidate.tags, candidate.facts)]
     counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
     most = min(counts, default=len(matching))
     if most < len(matching):
-        matching.sort(key=lambda one: (one.is_paused, one.failed, one.is_cut_off, one.stopping, load(one), one.number))
+        matching.sort(
+            key=lambda candidate: (
+                candidate.is_paused,
+                candidate.failed,
+                candidate.is_cut_off,
+                candidate.stopping,
+                load(candidate),
+                candidate.number,
+            )
+        )
         del matching[most:]
-    targets = tuple(sorted(one.number for one in matching if not one.failed))
-    return Selected(targets, tuple(sorted(one.number for one in matching if one.failed)))
+    targets = tuple(sorted(candidate.number for candidate in matching if not candidate.failed))
+    return Selected(targets, tuple(sorted(candidate.number for candidate in matching if candidate.failed)))
 
 
-def matches(tags: Mapping[str, str] | None, one: Candidate) -> bool:
+def matches(tags: Mapping[str, str] | None, candidate: Candidate) -> bool:
     """Whether a member has all of `tags`. Counts such as `:2` are ignored."""
-    return has_tags(without_counts(tags), one.tags, one.facts)
+    return has_tags(without_counts(tags), candidate.tags, candidate.facts)
 
 
 def tag_value(text: str) -> str:

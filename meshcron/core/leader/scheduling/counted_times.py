@@ -35,7 +35,8 @@ class CountedTimes:
         left, (first, last) = count, health.excluded
         for _ in range(EXCLUSIONS_MAX):
             tick = min(
-                self._tick_after(after_us), *(one for one in (*health.triggers, INDEFINITE_US) if one > after_us)
+                self._tick_after(after_us),
+                *(trigger_us for trigger_us in (*health.triggers, INDEFINITE_US) if trigger_us > after_us),
             )
             if tick > self._wall_us:
                 return tick
@@ -74,6 +75,6 @@ class CountedTimes:
         holder, tags = state.holders.get(health.uid, member.number), machine_tags(state, member.number)
         pauses = (
             holder.paused if holder else None,
-            *(one for one in state.paused_parts.values() if one.selects(*tags)),
+            *(part for part in state.paused_parts.values() if part.selects(*tags)),
         )
-        return next(filter(None, (quiet_of_pause(one, tick) for one in pauses)), None)
+        return next(filter(None, (quiet_of_pause(pause, tick) for pause in pauses)), None)

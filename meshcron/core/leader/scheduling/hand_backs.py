@@ -65,16 +65,16 @@ class HandBacks:
 
     def _others(self, execution: Execution) -> Iterator[Candidate]:
         tags = self._tags(execution)
-        for one in self._intents.candidates:
-            is_available = not (one.failed or one.stopping or one.node_id == execution.node_id)
-            if is_available and matches(tags, one) and not self._is_paused(one, execution):
-                yield one
+        for candidate in self._intents.candidates:
+            is_available = not (candidate.failed or candidate.stopping or candidate.node_id == execution.node_id)
+            if is_available and matches(tags, candidate) and not self._is_paused(candidate, execution):
+                yield candidate
 
     def _is_offline(self, node_id: str) -> bool:
-        return any(one.node_id == node_id and one.failed for one in self._intents.candidates)
+        return any(candidate.node_id == node_id and candidate.failed for candidate in self._intents.candidates)
 
-    def _is_paused(self, one: Candidate, execution: Execution) -> bool:
-        return self._intents.quiet.of_machine(one, execution.scheduled_wall_us) is not None
+    def _is_paused(self, candidate: Candidate, execution: Execution) -> bool:
+        return self._intents.quiet.of_machine(candidate, execution.scheduled_wall_us) is not None
 
     def _tags(self, execution: Execution) -> dict[str, str] | None:
         job = self._state.definition(execution.uid, execution.revision)

@@ -34,18 +34,20 @@ class HungRuns:
         """Return a time before which none has run for too long. It needs no schedule."""
         if job.uid not in self._state.running_of:
             return INDEFINITE_US
-        starts = [self._began_us(one, wall_us) for one in self._judged(job, health)]
+        starts = [self._began_us(execution, wall_us) for execution in self._judged(job, health)]
         return min(starts) + grace_us(job.job, health) + self._settle_us if starts else INDEFINITE_US
 
     def next(self, job: JobState, health: Health, times: CountedTimes, now: Instant) -> tuple[int, HungRun | None]:
         """Return when the first will have run for too long, and that execution; None if it only needs another check."""
         wall_us, wait_us = self._clock.wall_us(now), grace_us(job.job, health) + self._settle_us
         check_us, oldest = INDEFINITE_US, None
-        for one in sorted(self._judged(job, health), key=lambda one: (self._waking_since(one, wall_us), one.id)):
-            if not self._has_reported(one, now):
+        for execution in sorted(
+            self._judged(job, health), key=lambda execution: (self._waking_since(execution, wall_us), execution.id)
+        ):
+            if not self._has_reported(execution, now):
                 check_us = wall_us + self._settle_us
             else:
-                oldest = oldest or one
+                oldest = oldest or execution
         if oldest is None:
             return check_us, None
         run, began_us = self._state.health.run(oldest.id), self._began_us(oldest, wall_us)
@@ -59,9 +61,9 @@ class HungRuns:
         """Yield the running executions of a record that can make it overdue."""
         if not self._state.judges_open_runs or job.job.overdue_after_us or health.hung_id in self._state.open:
             return
-        for one in running(self._state, job, health.node_id):
-            if not self._state.health.run(one.id).is_exempt:
-                yield one
+        for execution in running(self._state, job, health.node_id):
+            if not self._state.health.run(execution.id).is_exempt:
+                yield execution
 
     def _began_us(self, execution: Execution, wall_us: int) -> int:
         return began_wall_us(execution, wall_us, self._clock.offset_us)

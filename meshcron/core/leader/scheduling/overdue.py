@@ -87,10 +87,10 @@ class OverdueWatch:
     def applied(self, entry: entries.Entry, applied: Applied) -> None:
         self._changed |= applied.touched
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "calendar":
-            self._changed.update(uid for uid, one in self._state.jobs.items() if entry.resource.name in one.job.skip)
+            self._changed.update(uid for uid, job in self._state.jobs.items() if entry.resource.name in job.job.skip)
         elif isinstance(entry, entries.Started):  # a run can hang from now on, and may end an acknowledgment
-            started = filter(None, (self._state.open.get(one.execution_id) for one in entry.items))
-            self._changed.update(one.uid for one in started)
+            started = filter(None, (self._state.open.get(item.execution_id) for item in entry.items))
+            self._changed.update(execution.uid for execution in started)
         elif isinstance(entry, entries.ClockStep | entries.ProtocolVersion):
             self._heap, self._queued, self._changed = [], {}, set(self._state.jobs)
         elif isinstance(entry, entries.MemberTags | entries.TagsAssigned | entries.MemberRemove) or (
@@ -133,9 +133,9 @@ class OverdueWatch:
             return None
         return entries.JobsOverdue(
             cluster_us,
-            tuple(one for one in found if isinstance(one, OverdueJob)),
-            tuple(one for one in found if isinstance(one, HungRun)),
-            tuple(one for one in found if isinstance(one, Reminder)),
+            tuple(finding for finding in found if isinstance(finding, OverdueJob)),
+            tuple(finding for finding in found if isinstance(finding, HungRun)),
+            tuple(finding for finding in found if isinstance(finding, Reminder)),
         )
 
     def _queue_records(self, job: JobState, wall_us: int) -> None:
@@ -198,7 +198,7 @@ class OverdueWatch:
         last_us = health.overdue.since_wall_us
         if health.alert_cluster_us:
             last_us = health.alert_cluster_us + self._clock.offset_us
-        last_us = max([last_us, *(one.ended_wall_us for one in problems_of(job, health))])
+        last_us = max([last_us, *(problem.ended_wall_us for problem in problems_of(job, health))])
         due_us = max(last_us + max(REMIND_US, job.overdue_after_us), job.starts_at_wall_us)
         return due_us if health.hung_id else _unless_expired(job, due_us)
 
@@ -250,9 +250,11 @@ class OverdueWatch:
     def _catching_up_since(self, job: JobState, health: Health) -> int:
         """Return when the job got its first chance after a time without a leader; 0 = it has no such run."""
         ordered = map(self._state.open.__getitem__, job.open_ids)
-        waiting = (one for one in self._state.waiting_for(job.uid) if one.reason == WAITING_FOR_EARLIER)
-        node_ids = {one.node_id for one in ordered if self._is_first_chance(one) and not one.is_backfill}
-        node_ids.update(one.node_id for one in waiting if not one.is_backfill)
+        waiting = (run for run in self._state.waiting_for(job.uid) if run.reason == WAITING_FOR_EARLIER)
+        node_ids = {
+            execution.node_id for execution in ordered if self._is_first_chance(execution) and not execution.is_backfill
+        }
+        node_ids.update(run.node_id for run in waiting if not run.is_backfill)
         is_new = health.node_id in node_ids if health.node_id else bool(node_ids)
         return self._led_cluster_us + self._clock.offset_us if is_new else 0
 

@@ -38,14 +38,14 @@ class Reboots:
         applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
             return
-        for one in candidates:
-            member = self._state.members.get(one.number)
+        for candidate in candidates:
+            member = self._state.members.get(candidate.number)
             if member is None:
                 continue
             start = self._start_of(member)
             if start > max(member.started, self._proposed.get(member.node_id, 0)):
                 self._proposed[member.node_id] = start
-                self._ledger.propose(self._entry(one, start, turn), turn)
+                self._ledger.propose(self._entry(candidate, start, turn), turn)
 
     def _start_of(self, member: Member) -> int:
         """Return the number that identifies a member's current boot, or 0 if the member has sent no heartbeat yet.
@@ -58,11 +58,11 @@ class Reboots:
         beat = self._ring.beat_of(member.node_id)
         return beat.profile.boot_start or beat.profile.incarnation if beat else 0
 
-    def _entry(self, one: Candidate, start: int, turn: Turn) -> entries.MemberStarted:
+    def _entry(self, candidate: Candidate, start: int, turn: Turn) -> entries.MemberStarted:
         jobs = (self._state.jobs[uid] for uid in sorted(self._state.reboots))
-        uids = (job.uid for job in jobs if not job.job.disabled and matches(job.job.tags, one))
+        uids = (job.uid for job in jobs if not job.job.disabled and matches(job.job.tags, candidate))
         return entries.MemberStarted(
-            number=one.number,
+            number=candidate.number,
             start=start,
             cluster_us=self._clock.cluster_us(turn.now),
             wall_us=self._clock.wall_us(turn.now),

@@ -19,8 +19,8 @@ from meshcron.errors import Conflict, InvalidRequest
 def check_edit(state: State, job: Job, old: JobState | None, is_online: Callable[[str], bool]) -> None:
     """Raise InvalidRequest or Conflict if `job` cannot be stored. `is_online` takes a node id."""
     holders = state.holders.of(old.uid) if old else []
-    leaving = (one for one in holders if one.stage == "active" and not should_hold(state, job, one.member))
-    if names := ", ".join(sorted(one.name for one in leaving if not is_online(one.node_id))):
+    leaving = (holder for holder in holders if holder.stage == "active" and not should_hold(state, job, holder.member))
+    if names := ", ".join(sorted(holder.name for holder in leaving if not is_online(holder.node_id))):
         why = f"{names} cannot be reached, and would keep running {job.name!r} by itself"
         gone = "if a machine is permanently gone: meshcron members rm NAME"
         raise Conflict("standalone", why, f"try again when it is back, or {gone}; nothing was changed")

@@ -94,10 +94,10 @@ class Exchange:
 
     def _send(self, member: Member, wanted: Collection[int], turn: Turn) -> None:
         shared, listed = self._shared, self._definitions.listed(member.number)
-        holders = (self._state.holders.get(one.uid, member.number) for one in listed if one.uid in wanted)
-        found = (self._definitions.definition(one) for one in holders if one and one.stage == "active")
+        holders = (self._state.holders.get(listing.uid, member.number) for listing in listed if listing.uid in wanted)
+        found = (self._definitions.definition(holder) for holder in holders if holder and holder.stage == "active")
         room = MESSAGE_ITEMS_BYTES - json_bytes(listed)
-        fitting = (one for one in found if self._fits(one, turn))
+        fitting = (definition for definition in found if self._fits(definition, turn))
         some = tuple(next(chunked(fitting, json_bytes, room, DEFINITIONS_PER_MESSAGE), ()))
         if wanted and not some:
             return
@@ -109,7 +109,9 @@ class Exchange:
             wall_us=shared.clock.wall_us(turn.now),
             listed=listed,
             definitions=some,
-            retired_keys=tuple(rotation_of(self._state.resources).retired if any(one.secrets for one in some) else ()),
+            retired_keys=tuple(
+                rotation_of(self._state.resources).retired if any(definition.secrets for definition in some) else ()
+            ),
         )
         turn.at_once(Send(member.node_id, message))
 
@@ -136,14 +138,18 @@ class Exchange:
             self._record_stopped(member, message.stopped, turn)
         if not message.items or sender in self._proposed or not self._shared.ledger.can_propose(turn.now.boot_us):
             return
-        if sum(len(one.reports) for one in message.items) > REPORTS_PER_MESSAGE:
+        if sum(len(job_reports.reports) for job_reports in message.items) > REPORTS_PER_MESSAGE:
             return
-        held = [(one, holder) for one in message.items if (holder := self._holder(member, one))]
-        items = tuple(_after(one, holder.number, self._state.protocol) for one, holder in held if one.reports)
+        held = [(job_reports, holder) for job_reports in message.items if (holder := self._holder(member, job_reports))]
+        items = tuple(
+            _after(job_reports, holder.number, self._state.protocol)
+            for job_reports, holder in held
+            if job_reports.reports
+        )
         if not items:
             return  # the machine drops them when it gets its list
-        if all(not one.reports for one in items):
-            self._acknowledge(sender, tuple(one for one, _ in held), turn)
+        if all(not job_reports.reports for job_reports in items):
+            self._acknowledge(sender, tuple(job_reports for job_reports, _ in held), turn)
         elif json_bytes(items) <= REPORTS_BYTES_MAX:
             self._proposed.add(sender)
             cluster_us = self._shared.clock.cluster_us(turn.now)
@@ -172,13 +178,17 @@ class Exchange:
         self._acknowledge(entry.sender, entry.items, turn)
 
     def _acknowledge(self, sender: str, items: tuple[JobReports, ...], turn: Turn) -> None:
-        numbers = tuple((one.uid, one.grant, one.reports[-1].number) for one in items if one.reports)
+        numbers = tuple(
+            (job_reports.uid, job_reports.grant, job_reports.reports[-1].number)
+            for job_reports in items
+            if job_reports.reports
+        )
         turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied[0])))
 
 
 def _after(some: JobReports, number: int, protocol: int) -> JobReports:
     """Leave out the reports that are applied."""
-    return replace(some, reports=tuple(_bounded(one, protocol) for one in some.reports if one.number > number))
+    return replace(some, reports=tuple(_bounded(report, protocol) for report in some.reports if report.number > number))
 
 
 def _bounded(report: Report, protocol: int) -> Report:

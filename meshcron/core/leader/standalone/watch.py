@@ -45,9 +45,9 @@ class StandaloneWatch:
         jobs = (
             state.jobs[uid] for uid in state.holders.jobs.difference(self._guard.faults) if uid in state.holders.by_job
         )
-        due = [one for one in jobs if 0 < one.next_wall_us <= wall_us - BEHIND_US and one.epoch == state.epoch]
-        due.sort(key=lambda one: (one.next_wall_us, one.uid))
-        for some in chunked(due[:JOBS_PER_CHECK], lambda one: len(state.holders.by_job[one.uid]), HOLDERS_PER_ENTRY):
+        due = [job for job in jobs if 0 < job.next_wall_us <= wall_us - BEHIND_US and job.epoch == state.epoch]
+        due.sort(key=lambda job: (job.next_wall_us, job.uid))
+        for some in chunked(due[:JOBS_PER_CHECK], lambda job: len(state.holders.by_job[job.uid]), HOLDERS_PER_ENTRY):
             ticks = tuple(filter(None, (self._guard.attempt(self._tick, job, wall_us) for job in some)))
             yield entries.LocalTicks(cluster_us, now.wall_us, self._clock.offset_us, ticks)
         if led_us >= HEARING_US and (silent := tuple(islice(self._silent(wall_us), JOBS_PER_CHECK))):
@@ -69,7 +69,7 @@ class StandaloneWatch:
             if job := self._state.jobs.get(uid):
                 before_us = wall_us - job.job.start_deadline_us - RECENT_US
                 yield from (
-                    (uid, one.member)
-                    for one in holders.values()
-                    if 0 < unreported_tick(job, one) < before_us and not one.is_silent
+                    (uid, holder.member)
+                    for holder in holders.values()
+                    if 0 < unreported_tick(job, holder) < before_us and not holder.is_silent
                 )

@@ -99,12 +99,12 @@ class CatchUpOrder:
             elif run.trigger == "retry" and not run.is_checking:
                 id_ = run.subject_id if run.has_machine else run.key
                 self._retried(id_, run, min(run.due_cluster_us, state.clock.cluster_us))
-        for one in state.open.values():
-            if one.trigger == "retry":
-                self._retried(one.id, one, one.due_cluster_us)
-            elif one.trigger in CATCH_UP_TRIGGERS and one.node_id:  # one that was on time has no effect
-                self._enter(one.id, one)
-                self._note(one)
+        for execution in state.open.values():
+            if execution.trigger == "retry":
+                self._retried(execution.id, execution, execution.due_cluster_us)
+            elif execution.trigger in CATCH_UP_TRIGGERS and execution.node_id:  # one that was on time has no effect
+                self._enter(execution.id, execution)
+                self._note(execution)
 
     # Entering and leaving
 
@@ -129,13 +129,13 @@ class CatchUpOrder:
             if was_in_line:
                 self._leave(place)
 
-    def _belongs(self, one: Execution) -> bool:
+    def _belongs(self, execution: Execution) -> bool:
         """Whether an unfinished execution is a catch-up, waits, or continues a run that has a place."""
-        if not one.node_id:
+        if not execution.node_id:
             return False
-        waits = one.trigger in CATCH_UP_TRIGGERS and not _is_ordered(one)
-        is_known = one.id in self._places or (one.node_id, one.run_id) in self._of_run
-        return waits or is_known or one.trigger == "catch_up"
+        waits = execution.trigger in CATCH_UP_TRIGGERS and not _is_ordered(execution)
+        is_known = execution.id in self._places or (execution.node_id, execution.run_id) in self._of_run
+        return waits or is_known or execution.trigger == "catch_up"
 
     def _note(self, execution: Execution) -> None:
         place = self._enter(execution.id, execution)
@@ -212,7 +212,10 @@ class CatchUpOrder:
         """Have the first run that waits for its turn looked at. When it has had it, it calls the next."""
         if node_id not in self._congested:
             return
-        if first := next((one for one in self._lines[node_id] if one.stage == "queued" and one.ready_us), None):
+        if first := next(
+            (line_entry for line_entry in self._lines[node_id] if line_entry.stage == "queued" and line_entry.ready_us),
+            None,
+        ):
             self._look_at(first)
         else:
             self._congested.remove(node_id)

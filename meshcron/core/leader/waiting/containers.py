@@ -43,13 +43,13 @@ class ContainerSearch:
 
     def holder(self, name: str, machines: Iterable[Candidate]) -> Candidate | None:
         """Return the machine with the container, if the last listings have exactly one with this name."""
-        known = (one for one in machines if one.node_id in self._listings)
-        found = [one for one in known for _ in self._listings[one.node_id].names.get(name, ())]
+        known = (machine for machine in machines if machine.node_id in self._listings)
+        found = [machine for machine in known for _ in self._listings[machine.node_id].names.get(name, ())]
         return found[0] if len(found) == 1 else None
 
     def why_not(self, name: str, machines: Iterable[Candidate]) -> str:
         """Explain why there is no holder. All of the machines must have responded."""
-        return why_waiting(name, (self._listings[one.node_id] for one in machines))
+        return why_waiting(name, (self._listings[machine.node_id] for machine in machines))
 
     def why_not_ready(self, name: str, holder: Candidate) -> str:
         """Explain why the holder's container is not ready; "" if it is, or if the job has no container."""
@@ -91,7 +91,7 @@ class ContainerSearch:
 
     def _ask(self, run: WaitingRun, machines: Iterable[Candidate], since_us: int) -> bool:
         """Ask the machines that have not responded after `since_us`. The run is looked at after each response."""
-        stale = [one.node_id for one in machines if self._listed_us.get(one.node_id, since_us) <= since_us]
+        stale = [machine.node_id for machine in machines if self._listed_us.get(machine.node_id, since_us) <= since_us]
         for node_id in stale:
             if node_id not in self._pending:
                 self._unsent.append(node_id)
@@ -100,7 +100,7 @@ class ContainerSearch:
 
     def next_refresh_us(self, machines: Sequence[Candidate]) -> int:
         """Return the cluster time at which the oldest listing of these machines expires."""
-        return min(self._listed_us[one.node_id] for one in machines) + REPEAT_US
+        return min(self._listed_us[machine.node_id] for machine in machines) + REPEAT_US
 
     def take_requests(self) -> list[str]:
         """Return the node ids of the machines to ask now."""

@@ -43,8 +43,16 @@ class Machines:
     def watch(self) -> None:
         if self._state.away and self._candidates is not self._intents.candidates:
             self._candidates, members, before = self._intents.candidates, self._state.members, self._online.keys()
-            self._online = {one.node_id: one for one in self._candidates if one.is_heard and not one.failed}
-            self.named = {members[one.number].name: one for one in self._candidates if one.number in members}
+            self._online = {
+                candidate.node_id: candidate
+                for candidate in self._candidates
+                if candidate.is_heard and not candidate.failed
+            }
+            self.named = {
+                members[candidate.number].name: candidate
+                for candidate in self._candidates
+                if candidate.number in members
+            }
             self._changed += sorted(((self._online.keys() ^ before) & self._state.away.keys()) - set(self._changed))
             self._queue(self.watching if self._online.keys() - before else ())
         looks = 0
@@ -61,8 +69,8 @@ class Machines:
         return name in self.named and self.named[name].node_id in self._online
 
     def name_of(self, run: WaitingRun) -> str:
-        one = self._online.get(run.node_id)
-        member = self._state.members.get(one.number) if one else self._state.member_of(run.node_id)
+        candidate = self._online.get(run.node_id)
+        member = self._state.members.get(candidate.number) if candidate else self._state.member_of(run.node_id)
         return member.name if member else ""
 
     def choose(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
@@ -74,14 +82,20 @@ class Machines:
             return self.containers.holder(state.job.container, searched)
         closed = set() if state.job.reboots else drained(self._state, state, self._state.clock.cluster_us)
         if (run.tried or run.node_id in closed) and is_unbound(state, run) and not run.draining_us:
-            untried = (one for one in self._matching(state) if one.node_id not in (*run.tried, *closed))
-            for one in sorted(untried, key=lambda one: avoids(state.job, one)):
-                if run.trigger == "manual" or not self._intents.quiet.of_machine(one, wall_us):
-                    return one
+            untried = (
+                candidate for candidate in self._matching(state) if candidate.node_id not in (*run.tried, *closed)
+            )
+            for candidate in sorted(untried, key=lambda candidate: avoids(state.job, candidate)):
+                if run.trigger == "manual" or not self._intents.quiet.of_machine(candidate, wall_us):
+                    return candidate
         if (own := self._online.get(run.node_id)) or not may_move(state, run):
             return own
         self.watching.add(run.key)
-        return min(self._matching(state), key=lambda one: (one.node_id in closed, avoids(state.job, one)), default=None)
+        return min(
+            self._matching(state),
+            key=lambda candidate: (candidate.node_id in closed, avoids(state.job, candidate)),
+            default=None,
+        )
 
     def searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
         """Return the online machines on which to look for the job's container, if it has one."""
@@ -93,4 +107,4 @@ class Machines:
         return list(self._matching(state))
 
     def _matching(self, state: JobState) -> Iterator[Candidate]:
-        return (one for one in self._online.values() if matches(state.job.tags, one))
+        return (candidate for candidate in self._online.values() if matches(state.job.tags, candidate))

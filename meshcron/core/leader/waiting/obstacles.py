@@ -294,7 +294,9 @@ class Obstacles:
         offline = [name for name in job.needs if not self.machines.is_online(name)]
         online = {name: self.machines.named[name] for name in job.needs if name not in offline}
         is_heard = self._availability.is_heard_in_term
-        doubtful = [name for name, one in online.items() if one.stopping or not is_heard(one.node_id, now)]
+        doubtful = [
+            name for name, candidate in online.items() if candidate.stopping or not is_heard(candidate.node_id, now)
+        ]
         if not offline and not doubtful:
             return None
         self.machines.watching.add(run.key)
@@ -307,8 +309,8 @@ class Obstacles:
         """Return the wait for offline machines that the job wakes, with the cause if one of them cannot be woken."""
         reason = f"waiting for {', '.join(names)}"
         for name in names:
-            one = self.machines.named.get(name)
-            if why := self._intents.neighbors.obstacle(one) if one else "it is not in the cluster":
+            candidate = self.machines.named.get(name)
+            if why := self._intents.neighbors.obstacle(candidate) if candidate else "it is not in the cluster":
                 reason += f" (cannot wake {name}: {why})"
                 break
         else:

@@ -102,7 +102,7 @@ class WaitingRuns:
                 self._reviews.hold(run.uid, key)
                 continue
             decisions = self._decide_run(state, run, now, is_next=False)
-            found += [(run.uid, one) for one in decisions]
+            found += [(run.uid, decision) for decision in decisions]
             if decisions and run.is_retry and lowest_count(state.job.tags) > 1:
                 moving.add(run.run_id)
             if state.job.concurrency != "allow" and _has_start(decisions):
@@ -122,7 +122,7 @@ class WaitingRuns:
             free = self._state.free_rollout_steps(state)
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
                 decisions = self._decide_run(state, run, now, is_next=True)
-                found += [(run.uid, one) for one in decisions]
+                found += [(run.uid, decision) for decision in decisions]
                 if _has_start(decisions):
                     free -= 1
                 if rollouts.has(run):  # the others must not overtake it
@@ -130,4 +130,4 @@ class WaitingRuns:
 
 
 def _has_start(decisions: list[Decision]) -> bool:
-    return any(isinstance(one, entries.Intent) and one.targets for one in decisions)
+    return any(isinstance(decision, entries.Intent) and decision.targets for decision in decisions)

@@ -77,5 +77,5 @@ class Rollouts:
 def rebooting(state: State) -> set[str]:
     """Return the node ids of the machines that any job is rebooting. They may still be online."""
     revisions = {key for key in state.open_of if (job := state.definition(*key)) and job.reboots}
-    found = (one for one in state.open.values() if (one.uid, one.revision) in revisions)
-    return {one.node_id for one in found if not (one.is_check and state.has_one_waiting_model)}
+    found = (execution for execution in state.open.values() if (execution.uid, execution.revision) in revisions)
+    return {execution.node_id for execution in found if not (execution.is_check and state.has_one_waiting_model)}

@@ -33,9 +33,9 @@ class Demands:
         self._now = now
         self._cluster_us = clock.cluster_us(now)
         self._wall_us = clock.wall_us(now)
-        self._by_number = {one.number: one for one in intents.candidates}
-        self._by_node = {one.node_id: one for one in intents.candidates}
-        self._by_name = {one.name: self._by_number.get(number) for number, one in state.members.items()}
+        self._by_number = {candidate.number: candidate for candidate in intents.candidates}
+        self._by_node = {candidate.node_id: candidate for candidate in intents.candidates}
+        self._by_name = {member.name: self._by_number.get(number) for number, member in state.members.items()}
 
     def find(self, guard: JobGuard) -> dict[int, tuple[Candidate, list[str]]]:
         """Return each machine to wake with the ids of the runs that need it, by member number."""
@@ -54,19 +54,19 @@ class Demands:
             return
         plan = self._intents.build(job, self._now, tick_wall_us=tick, due_cluster_us=0, trigger="schedule")
         run_id = tick_run_id(job.uid, job.epoch, tick)
-        for one in self._offline(job, [self._by_number[number] for number in plan.targets]):
-            if not self._intents.quiet.of_machine(one, tick):
-                yield run_id, one
+        for candidate in self._offline(job, [self._by_number[number] for number in plan.targets]):
+            if not self._intents.quiet.of_machine(candidate, tick):
+                yield run_id, candidate
 
     def _of_open(self, job: JobState) -> Iterator[tuple[str, Candidate]]:
         """Find the machines that went offline after a run was ordered. Only a machine's pause holds that back."""
         for run in (self._state.open[id_] for id_ in sorted(job.open_ids)):
             if run.stop or (own := self._by_node.get(run.node_id)) is None:
                 continue
-            for one in self._offline(job, [own]):
-                is_paused = run.trigger != "manual" and self._intents.quiet.of_machine(one, self._wall_us)
-                if not is_paused and (one is own or self._left_while_inactive(one, run)):
-                    yield run.run_id, one
+            for candidate in self._offline(job, [own]):
+                is_paused = run.trigger != "manual" and self._intents.quiet.of_machine(candidate, self._wall_us)
+                if not is_paused and (candidate is own or self._left_while_inactive(candidate, run)):
+                    yield run.run_id, candidate
 
     def _left_while_inactive(self, needed: Candidate, run: Execution) -> bool:
         """Whether a machine went offline before a run was due, or while the run was asleep.
@@ -87,15 +87,22 @@ class Demands:
             own, is_manual = self._by_node.get(run.node_id), run.trigger == "manual"
             if own and own.failed and may_move(job, run):
                 own = next(
-                    (one for one in self._by_node.values() if not one.failed and matches(job.job.tags, one)), own
+                    (
+                        candidate
+                        for candidate in self._by_node.values()
+                        if not candidate.failed and matches(job.job.tags, candidate)
+                    ),
+                    own,
                 )
             if own is None or (not is_manual and (is_held or quiet.of_machine(own, self._wall_us))):
                 continue
-            for one in self._offline(job, [own]):
-                if is_manual or not quiet.of_machine(one, self._wall_us):
-                    yield run.run_id, one
+            for candidate in self._offline(job, [own]):
+                if is_manual or not quiet.of_machine(candidate, self._wall_us):
+                    yield run.run_id, candidate
 
     def _offline(self, job: JobState, targets: list[Candidate]) -> Iterable[Candidate]:
         """Return the offline machines of a run. Those in `needs` are woken only for a target that is online."""
-        needed = [self._by_name.get(name) for name in job.job.needs] if any(not one.failed for one in targets) else []
-        return (one for one in (*targets, *needed) if one and one.failed)
+        needed = (
+            [self._by_name.get(name) for name in job.job.needs] if any(not target.failed for target in targets) else []
+        )
+        return (candidate for candidate in (*targets, *needed) if candidate and candidate.failed)

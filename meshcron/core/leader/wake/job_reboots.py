@@ -48,5 +48,5 @@ class JobReboots:
         """
         since_us = self._woken.on_since_us(node_id, now)
         if since_us is None or self._woken.began_after(node_id, wake, now) or not self._woken.is_online(node_id, now):
-            return replace(wake, run_ids=tuple(one for one in wake.run_ids if one != REBOOTING))
+            return replace(wake, run_ids=tuple(run_id for run_id in wake.run_ids if run_id != REBOOTING))
         return replace(wake, first_us=since_us - woken.POWER_ON_US // 2, run_ids=(), is_over=True)

@@ -65,7 +65,7 @@ class Waker:
         if self._proposed_index > state.applied[0] or not self._ledger.can_propose(now.boot_us):
             return
         tried = (state.members[number] for number, wake in state.wakes.machines.items() if not wake.is_over)
-        online = tuple(sorted(one.number for one in tried if self._woken.is_online(one.node_id, now)))
+        online = tuple(sorted(member.number for member in tried if self._woken.is_online(member.node_id, now)))
         if (items := (*self._reboots.due(now), *self._restored(online, now), *self._due(now))) or online:
             self._proposed_index = self._ledger.propose(entries.MachinesWake(items, online=online), turn)
 
@@ -84,7 +84,11 @@ class Waker:
             return ()
         demands = Demands(self._state, self._clock, self._ring, self._intents, now).find(self._guard)
         excused = rebooting(self._state) if demands else set()
-        due = (self._item(one, run_ids, now) for one, run_ids in demands.values() if one.node_id not in excused)
+        due = (
+            self._item(candidate, run_ids, now)
+            for candidate, run_ids in demands.values()
+            if candidate.node_id not in excused
+        )
         return tuple(filter(None, due))[:MACHINES_MAX]
 
     def _item(self, target: Candidate, run_ids: Sequence[str], now: Instant) -> entries.WakeItem | None:
@@ -125,7 +129,7 @@ class Waker:
 
     def manual(self, member: Member, now: Instant) -> entries.MachinesWake:
         """Build the entry for a user's request to wake a machine. Raises Conflict and NoLeader."""
-        target = next((one for one in self._intents.candidates if one.number == member.number), None)
+        target = next((candidate for candidate in self._intents.candidates if candidate.number == member.number), None)
         if member.leaving:
             raise Conflict("name", f"cannot wake {member.name}: it is leaving the cluster")
         if target is None:
@@ -141,7 +145,10 @@ class Waker:
 
     def applied(self, entry: entries.MachinesWake, turn: Turn) -> None:
         """Ask the neighbors to send the packets of a committed entry."""
-        members, facts = self._state.members, {one.number: one.facts for one in self._intents.candidates}
+        members, facts = (
+            self._state.members,
+            {candidate.number: candidate.facts for candidate in self._intents.candidates},
+        )
         for item in entry.items:
             number = item.wake.number
             if self._state.wakes.machines.get(number) == item.wake and MAC_TAG in facts.get(number, ()):
@@ -159,6 +166,8 @@ class Waker:
             return ""
         if self._names is None or self._names[0] != (run_id, now):
             members = (self._state.members[number] for number in wakes.runs[run_id])
-            names = (one.name for one in members if self._woken.has_woken(one, wakes.machines[one.number], now))
+            names = (
+                member.name for member in members if self._woken.has_woken(member, wakes.machines[member.number], now)
+            )
             self._names = (run_id, now), " ".join(sorted(names))
         return self._names[1]
