@@ -232,7 +232,7 @@ MUTATIONS = (
         "a transfer waits until all is committed",
         CommittedReplication,
         "ready_successor",
-        "min(one.match_index, raft.applied_index) >= raft.log.last_index",
+        "min(progress.match_index, raft.applied_index) >= raft.log.last_index",
         "True",
         scenarios.test_a_leadership_transfer_waits_until_etcd_has_every_entry,
         "a transfer drops entries",

@@ -143,7 +143,7 @@ class RaftState:
         """Remove the uncommitted entries from index `first` on, because they conflict with the leader's log."""
         assert first > self.commit_index, "a committed entry would be taken back"
         self.log.truncate(first)
-        self.rosters = [one for one in self.rosters if one[0] < first]
+        self.rosters = [roster for roster in self.rosters if roster[0] < first]
         self._decoded = {index: entry for index, entry in self._decoded.items() if index < first}
         self.durable_index = min(self.durable_index, first - 1)
         self._unsynced = deque((n, min(index, first - 1), boot_us) for n, index, boot_us in self._unsynced)

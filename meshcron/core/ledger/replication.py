@@ -167,7 +167,7 @@ class Replication:
         """
         if self._raft.role != "leader":
             return None
-        beats = [self._due_us(id_, one) for id_, one in self._progress.items()]
+        beats = [self._due_us(id_, progress) for id_, progress in self._progress.items()]
         wakeups = [max(now_boot_us, min(beats))] if beats else []
         if (waited := self._second.next_wakeup()) is not None:
             wakeups.append(waited)
@@ -184,7 +184,7 @@ class Replication:
         The time is measured from when the acknowledged Appends were sent.
         """
         raft, voters = self._raft, self._raft.voters
-        others = [self._promised_until_us(one) for id_, one in self._progress.items() if id_ in voters]
+        others = [self._promised_until_us(progress) for id_, progress in self._progress.items() if id_ in voters]
         others.sort()
         needed = len(voters) // 2 + 1
         if raft.node_id in voters:  # its own vote needs no acknowledgment
@@ -195,16 +195,16 @@ class Replication:
             return self._led_boot_us + lease_for(raft.election_timeout_us, raft.timing)
         return others[-needed]
 
-    def _promised_until_us(self, one: Progress) -> int:
+    def _promised_until_us(self, progress: Progress) -> int:
         """Return the time until which this voter is guaranteed not to support another candidate."""
         raft = self._raft
-        since_us = max(self._led_boot_us, one.learner_boot_us)
-        if one.acked_sent_us <= since_us:
+        since_us = max(self._led_boot_us, progress.learner_boot_us)
+        if progress.acked_sent_us <= since_us:
             return since_us + lease_for(raft.election_timeout_us, raft.timing)
-        if one.promised_us <= raft.timing.sticky_us:
-            return one.acked_sent_us + raft.timing.lease_us
-        promised_us = max(raft.timing.sticky_us, min(one.promised_us, raft.election_timeout_us))
-        return one.acked_sent_us + lease_for(promised_us, raft.timing)
+        if progress.promised_us <= raft.timing.sticky_us:
+            return progress.acked_sent_us + raft.timing.lease_us
+        promised_us = max(raft.timing.sticky_us, min(progress.promised_us, raft.election_timeout_us))
+        return progress.acked_sent_us + lease_for(promised_us, raft.timing)
 
     def expect_runs(self, targets: int, now_boot_us: int) -> None:
         """Raise the election timeout before `targets` machines start a run. The entry that orders the run carries the
@@ -217,8 +217,8 @@ class Replication:
         raft = self._raft
         answers = sorted(
             took_us
-            for id_, one in self._progress.items()
-            if id_ in raft.voters and (took_us := one.slowest.at(now_boot_us))
+            for id_, progress in self._progress.items()
+            if id_ in raft.voters and (took_us := progress.slowest.at(now_boot_us))
         )
         needed = len(raft.voters) // 2
         if 0 < needed <= len(answers):
@@ -266,72 +266,76 @@ class Replication:
     def _notify_successor(self, turn: Turn) -> None:
         # Entries proposed before the transfer may still be in flight. Without them the successor's log would be shorter
         # than the other voters' logs, and it would lose the election.
-        one = self._progress.get(self._successor)
-        if one is not None and one.match_index >= self._raft.log.last_index and self.is_handing_over(turn.now.boot_us):
+        progress = self._progress.get(self._successor)
+        if (
+            progress is not None
+            and progress.match_index >= self._raft.log.last_index
+            and self.is_handing_over(turn.now.boot_us)
+        ):
             turn.at_once(Send(self._successor, TakeOver(self._raft.term)))
             self._successor = ""
 
     def send(self, turn: Turn, cluster_us: int) -> None:
         """Send each follower the entries that it is missing, or a heartbeat."""
         raft, now_us, end_index = self._raft, turn.now.boot_us, self.end_index()
-        for node_id, one in self._progress.items():
+        for node_id, progress in self._progress.items():
             if node_id not in raft.voters:
-                one.learner_boot_us = now_us
-            idle = now_us >= self._due_us(node_id, one)
-            if one.forgotten_index:
+                progress.learner_boot_us = now_us
+            idle = now_us >= self._due_us(node_id, progress)
+            if progress.forgotten_index:
                 if idle:
-                    one.beat_boot_us = now_us
-                    turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=one.forgotten_index)))
+                    progress.beat_boot_us = now_us
+                    turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=progress.forgotten_index)))
                 continue
-            if one.in_flight and self._is_offline(node_id, one, now_us) and self._lacks_log(one):
+            if progress.in_flight and self._is_offline(node_id, progress, now_us) and self._lacks_log(progress):
                 # It could not receive a snapshot. When it returns, its response to a probe says where to resume.
-                one.next_index = end_index + 1
-            if not one.snapshot and self._lacks_log(one):
-                one.snapshot, one.in_flight = True, []
+                progress.next_index = end_index + 1
+            if not progress.snapshot and self._lacks_log(progress):
+                progress.snapshot, progress.in_flight = True, []
                 turn.at_once(SendSnapshot(node_id, raft.term))
-            if one.snapshot:
+            if progress.snapshot:
                 if idle:
-                    self._append(node_id, one, (), turn, cluster_us)
+                    self._append(node_id, progress, (), turn, cluster_us)
                 continue
-            while one.next_index <= end_index and len(one.in_flight) < IN_FLIGHT_MAX:
-                rows = raft.log.after(one.next_index - 1, APPEND_BYTES)[: end_index - one.next_index + 1]
-                self._append(node_id, one, rows, turn, cluster_us)
-                one.in_flight.append(one.next_index - 1)
-            if idle or (raft.commit_index > one.sent_commit and not one.in_flight):
-                self._append(node_id, one, (), turn, cluster_us)
+            while progress.next_index <= end_index and len(progress.in_flight) < IN_FLIGHT_MAX:
+                rows = raft.log.after(progress.next_index - 1, APPEND_BYTES)[: end_index - progress.next_index + 1]
+                self._append(node_id, progress, rows, turn, cluster_us)
+                progress.in_flight.append(progress.next_index - 1)
+            if idle or (raft.commit_index > progress.sent_commit and not progress.in_flight):
+                self._append(node_id, progress, (), turn, cluster_us)
 
-    def _due_us(self, node_id: str, one: Progress) -> int:
+    def _due_us(self, node_id: str, progress: Progress) -> int:
         """Return when to send a follower the next empty Append. The regular ones leave with the leader's heartbeat."""
         timing = self._raft.timing
-        if one.acked_sent_us >= one.beat_boot_us and one.match_index >= self.end_index():
-            return next_multiple(one.beat_boot_us, self._pace_us(node_id, one))
-        if one.beat_boot_us - one.alive_boot_us > dormant_after_us(timing):
-            return next_multiple(one.beat_boot_us, timing.beat_us)
-        return one.beat_boot_us + timing.append_us
+        if progress.acked_sent_us >= progress.beat_boot_us and progress.match_index >= self.end_index():
+            return next_multiple(progress.beat_boot_us, self._pace_us(node_id, progress))
+        if progress.beat_boot_us - progress.alive_boot_us > dormant_after_us(timing):
+            return next_multiple(progress.beat_boot_us, timing.beat_us)
+        return progress.beat_boot_us + timing.append_us
 
-    def _pace_us(self, node_id: str, one: Progress) -> int:
+    def _pace_us(self, node_id: str, progress: Progress) -> int:
         """Return the longest interval between Appends that the timeout which a follower has confirmed allows.
 
         Learners get fewer Appends, because only voters renew the lease.
         """
         timing = self._raft.timing
-        if node_id not in self._raft.voters and one.promised_us >= learner_timeout_for(timing.sticky_us, timing):
+        if node_id not in self._raft.voters and progress.promised_us >= learner_timeout_for(timing.sticky_us, timing):
             return timing.pause_us
-        return timing.beat_us if one.promised_us >= idle_timeout_for(timing) else timing.append_us
+        return timing.beat_us if progress.promised_us >= idle_timeout_for(timing) else timing.append_us
 
-    def _is_offline(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
-        return now_boot_us - one.heard_boot_us > OFFLINE_BEATS * self._pace_us(node_id, one)
+    def _is_offline(self, node_id: str, progress: Progress, now_boot_us: int) -> bool:
+        return now_boot_us - progress.heard_boot_us > OFFLINE_BEATS * self._pace_us(node_id, progress)
 
-    def _lacks_log(self, one: Progress) -> bool:
-        return self._raft.log.term_at(one.next_index - 1) is None
+    def _lacks_log(self, progress: Progress) -> bool:
+        return self._raft.log.term_at(progress.next_index - 1) is None
 
-    def _append(self, to: str, one: Progress, rows: tuple[LogRow, ...], turn: Turn, cluster_us: int) -> None:
+    def _append(self, to: str, progress: Progress, rows: tuple[LogRow, ...], turn: Turn, cluster_us: int) -> None:
         raft = self._raft
-        previous = 0 if one.snapshot else one.next_index - 1
+        previous = 0 if progress.snapshot else progress.next_index - 1
         message = Append(
             term=raft.term,
             prev_index=previous,
-            prev_term=0 if one.snapshot else raft.log.term_at(previous) or 0,
+            prev_term=0 if progress.snapshot else raft.log.term_at(previous) or 0,
             commit_index=raft.commit_index,
             sent_boot_us=turn.now.boot_us,
             cluster_us=cluster_us,
@@ -342,102 +346,106 @@ class Replication:
             payload=tuple(row.body for row in rows),
         )
         if not rows:
-            one.beat_boot_us = turn.now.boot_us
-        one.sent_commit = raft.commit_index
-        one.next_index += len(rows)
+            progress.beat_boot_us = turn.now.boot_us
+        progress.sent_commit = raft.commit_index
+        progress.next_index += len(rows)
         # The Append need not wait for the leader's own write: the leader's copy counts only once it is durable.
         turn.at_once(Send(to, message))
 
     def appended(self, sender: str, message: Appended, turn: Turn) -> None:
-        raft, one = self._raft, self._progress.get(sender)
-        if raft.role != "leader" or one is None:
+        raft, progress = self._raft, self._progress.get(sender)
+        if raft.role != "leader" or progress is None:
             return
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
             return
         if message.term != raft.term:
             return
-        if self._has_lost(one, message):
-            self._exclude_follower(sender, one, turn)
-        if one.forgotten_index:
+        if self._has_lost(progress, message):
+            self._exclude_follower(sender, progress, turn)
+        if progress.forgotten_index:
             return
-        self._record_response_time(sender, one, message, turn.now.boot_us)
-        if message.sent_boot_us >= one.acked_sent_us:
-            one.acked_sent_us, one.promised_us = message.sent_boot_us, message.election_timeout_us
+        self._record_response_time(sender, progress, message, turn.now.boot_us)
+        if message.sent_boot_us >= progress.acked_sent_us:
+            progress.acked_sent_us, progress.promised_us = message.sent_boot_us, message.election_timeout_us
         self._adapt_timeout(turn.now.boot_us)
-        if one.snapshot:
+        if progress.snapshot:
             # The log may have been compacted past the snapshot meanwhile. `send` then starts another transfer.
-            reaches = one.arrived or message.match_index >= raft.log.base_index
-            if message.ok and reaches and message.match_index > one.match_index:
-                one.snapshot = one.arrived = False
-                self._matched(one, message.match_index, turn)
-                one.next_index = message.match_index + 1
-            elif one.arrived and 0 <= message.last_index < raft.log.base_index:
+            reaches = progress.arrived or message.match_index >= raft.log.base_index
+            if message.ok and reaches and message.match_index > progress.match_index:
+                progress.snapshot = progress.arrived = False
+                self._matched(progress, message.match_index, turn)
+                progress.next_index = message.match_index + 1
+            elif progress.arrived and 0 <= message.last_index < raft.log.base_index:
                 # A follower reports a received snapshot even before it is durable, so this one restarted and lost it.
                 # Send another one.
-                one.snapshot = one.arrived = message.sent_boot_us <= one.arrived_beat_us
+                progress.snapshot = progress.arrived = message.sent_boot_us <= progress.arrived_beat_us
             return
         if message.ok:
-            self._matched(one, min(message.match_index, raft.log.last_index), turn)
-            one.next_index = max(one.next_index, one.match_index + 1)
-            one.in_flight = [last for last in one.in_flight if last > one.match_index]
+            self._matched(progress, min(message.match_index, raft.log.last_index), turn)
+            progress.next_index = max(progress.next_index, progress.match_index + 1)
+            progress.in_flight = [last for last in progress.in_flight if last > progress.match_index]
             self.count_copies(turn.now.boot_us)
             self._notify_successor(turn)
         else:
-            one.next_index = max(1, one.match_index + 1, min(one.next_index - 1, message.match_index + 1))
-            one.in_flight = []
+            progress.next_index = max(
+                1, progress.match_index + 1, min(progress.next_index - 1, message.match_index + 1)
+            )
+            progress.in_flight = []
 
-    def _record_response_time(self, node_id: str, one: Progress, message: Appended, now_boot_us: int) -> None:
+    def _record_response_time(self, node_id: str, progress: Progress, message: Appended, now_boot_us: int) -> None:
         """Record how long a follower took to respond to an Append.
 
         A stall is an outage if a majority kept responding throughout. Responses to Appends sent before the outage ended
         are not recorded: the lease did not need them, so they are no reason to wait longer for a leader.
         """
-        if self._has_stalled(node_id, one, now_boot_us):
+        if self._has_stalled(node_id, progress, now_boot_us):
             if self._has_majority_stalled(now_boot_us):
                 self._stalled_boot_us = now_boot_us
-            if self._stalled_boot_us <= one.alive_boot_us:
-                one.back_boot_us = now_boot_us
-        one.heard_boot_us = now_boot_us
-        if message.sent_boot_us >= one.back_boot_us:
-            one.slowest.add(now_boot_us - message.sent_boot_us, now_boot_us)
+            if self._stalled_boot_us <= progress.alive_boot_us:
+                progress.back_boot_us = now_boot_us
+        progress.heard_boot_us = now_boot_us
+        if message.sent_boot_us >= progress.back_boot_us:
+            progress.slowest.add(now_boot_us - message.sent_boot_us, now_boot_us)
 
-    def _has_stalled(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
-        return now_boot_us - one.alive_boot_us > STALL_BEATS * self._pace_us(node_id, one)
+    def _has_stalled(self, node_id: str, progress: Progress, now_boot_us: int) -> bool:
+        return now_boot_us - progress.alive_boot_us > STALL_BEATS * self._pace_us(node_id, progress)
 
     def _has_majority_stalled(self, now_boot_us: int) -> bool:
         """Whether the voters that still respond are no majority."""
         voters = self._raft.voters
-        stalled = sum(self._has_stalled(id_, one, now_boot_us) for id_, one in self._progress.items() if id_ in voters)
+        stalled = sum(
+            self._has_stalled(id_, progress, now_boot_us) for id_, progress in self._progress.items() if id_ in voters
+        )
         return 2 * stalled >= len(voters)
 
     @staticmethod
-    def _matched(one: Progress, index: int, turn: Turn) -> None:
-        if index > one.match_index:
-            one.match_index, one.matched_boot_us = index, turn.now.boot_us
+    def _matched(progress: Progress, index: int, turn: Turn) -> None:
+        if index > progress.match_index:
+            progress.match_index, progress.matched_boot_us = index, turn.now.boot_us
 
     @staticmethod
-    def _has_lost(one: Progress, message: Appended) -> bool:
+    def _has_lost(progress: Progress, message: Appended) -> bool:
         """Whether a response proves that the follower has lost acknowledged entries.
 
         Within a term, a follower's log never shrinks below what it acknowledged to the leader. A response to an Append
         that was sent before the leader learned `match_index` may simply be delayed, and proves nothing.
         """
-        return 0 <= message.last_index < one.match_index and message.sent_boot_us > one.matched_boot_us
+        return 0 <= message.last_index < progress.match_index and message.sent_boot_us > progress.matched_boot_us
 
-    def _exclude_follower(self, node_id: str, one: Progress, turn: Turn) -> None:
+    def _exclude_follower(self, node_id: str, progress: Progress, turn: Turn) -> None:
         """Exclude a follower that has lost entries, and perhaps its vote, for the rest of the term, and raise an
         alarm."""
-        one.forgotten_index, one.match_index = one.match_index, 0
-        one.beat_boot_us = 0
+        progress.forgotten_index, progress.match_index = progress.match_index, 0
+        progress.beat_boot_us = 0
         text = f"the agent {node_id[:8]} has lost entries that it had acknowledged: check its disk; it will rejoin"
         turn.at_once(Alarm("amnesia", text))
 
     def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
         """Record whether a snapshot transfer succeeded. The follower's next response shows how far its log reaches."""
-        if one := self._progress.get(node_id):
-            one.snapshot = one.snapshot and arrived
-            one.arrived, one.arrived_beat_us = one.snapshot, one.beat_boot_us
+        if progress := self._progress.get(node_id):
+            progress.snapshot = progress.snapshot and arrived
+            progress.arrived, progress.arrived_beat_us = progress.snapshot, progress.beat_boot_us
 
     def count_copies(self, now_boot_us: int) -> None:
         """Advance the commit index to the last entry that a majority has on disk, if that entry is of the current
@@ -457,7 +465,9 @@ class Replication:
         """Return the index to commit: `index`, or a lower one while a sole voter waits for a learner to copy the
         entries."""
         learners = () if self._needs_others() else self._progress.items()
-        living = [one.match_index for id_, one in learners if not self._is_offline(id_, one, now_boot_us)]
+        living = [
+            progress.match_index for id_, progress in learners if not self._is_offline(id_, progress, now_boot_us)
+        ]
         if not any(living):
             self._second.forget()
             return index
@@ -466,5 +476,5 @@ class Replication:
     def _durable_at(self, node_id: str) -> int:
         if node_id == self._raft.node_id:
             return self._raft.durable_index
-        one = self._progress.get(node_id)
-        return one.match_index if one else 0
+        progress = self._progress.get(node_id)
+        return progress.match_index if progress else 0

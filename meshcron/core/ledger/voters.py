@@ -45,9 +45,9 @@ def log_holders(
     can_vote = [member for member in members if member.can_vote]
     if len(members) <= SMALL:
         return frozenset(member.node_id for member in can_vote) | voters
-    others = (one for one in can_vote if one.node_id not in voters)
-    spare = sorted(others, key=lambda one: (one.node_id in failed, one.number))
-    return voters | {one.node_id for one in spare[:LEARNERS]}
+    others = (member for member in can_vote if member.node_id not in voters)
+    spare = sorted(others, key=lambda member: (member.node_id in failed, member.number))
+    return voters | {member.node_id for member in spare[:LEARNERS]}
 
 
 def preferred_learners(available: Iterable[Member], sometimes_offline: Collection[str]) -> frozenset[str]:
@@ -56,9 +56,9 @@ def preferred_learners(available: Iterable[Member], sometimes_offline: Collectio
     The leader sends them the log, even if they joined too late to be among the `log_holders`. Those cannot depend on
     heartbeats, because every agent must compute the same set.
     """
-    spare = [one for one in available if one.can_vote and not one.voter and not one.leaving]
-    spare.sort(key=lambda one: (one.node_id in sometimes_offline, -one.priority, one.number))
-    return frozenset(one.node_id for one in spare[:LEARNERS])
+    spare = [member for member in available if member.can_vote and not member.voter and not member.leaving]
+    spare.sort(key=lambda member: (member.node_id in sometimes_offline, -member.priority, member.number))
+    return frozenset(member.node_id for member in spare[:LEARNERS])
 
 
 def barred_from_voting(
@@ -69,8 +69,12 @@ def barred_from_voting(
     `available` holds the voters and the replicas that are ready to become voters. Any other member could not take over
     the votes yet, and removing voters for its sake would only weaken the cluster.
     """
-    always_on = (one for one in members if one.can_vote and not one.leaving and one.node_id not in sometimes_offline)
-    return frozenset(sometimes_offline if any(one.node_id in available for one in always_on) else ())
+    always_on = (
+        member
+        for member in members
+        if member.can_vote and not member.leaving and member.node_id not in sometimes_offline
+    )
+    return frozenset(sometimes_offline if any(member.node_id in available for member in always_on) else ())
 
 
 def next_voters(
@@ -135,9 +139,9 @@ def _has_live_majority(leader: str, voters: frozenset[str], health: Mapping[str,
     Removing a voter must not destroy the quorum while others are down, even if they failed too recently to count as
     dead. A single heartbeat proves nothing, because it may have been delayed.
     """
-    heard = (health[one] for one in voters - {leader} if one in health)
+    heard = (health[voter] for voter in voters - {leader} if voter in health)
     fresh_us = timing.pause_us + (FRESH_BEATS - 1) * timing.beat_us  # how long one heartbeat can count as fresh
-    alive = sum(1 for one in heard if _is_fresh(one, timing) and one.stable_us > fresh_us)
+    alive = sum(1 for voter_health in heard if _is_fresh(voter_health, timing) and voter_health.stable_us > fresh_us)
     if leader in voters:
         alive += 1
     return 2 * alive > len(voters)

@@ -127,7 +127,7 @@ class EtcdElection:
         """Return the number of voters, other than the leader, that rank higher than this agent."""
         raft, priority_of = self._raft, self._host.priority_of
         mine = priority_of(raft.node_id), raft.node_id
-        return sum((priority_of(one), one) > mine for one in raft.voters if one != raft.leader)
+        return sum((priority_of(voter), voter) > mine for voter in raft.voters if voter != raft.leader)
 
     def _next_read(self) -> int | None:
         if self._request is not None or not self._settings.can_vote:
@@ -184,7 +184,9 @@ class EtcdElection:
     def gone(self, node_id: str, turn: Turn) -> None:
         """If `node_id`, whose process has exited, owns the key, remove the key without waiting for its lease."""
         raft = self._raft
-        owners = [one for one in ((raft.leader, raft.term), self._owner) if one is not None and one[0] == node_id]
+        owners = [
+            owner for owner in ((raft.leader, raft.term), self._owner) if owner is not None and owner[0] == node_id
+        ]
         if owners and self.writer is None:
             self._evict_after(max(owners), self._place() * raft.timing.stand_us, turn)
 

@@ -37,17 +37,17 @@ class CommittedReplication(Replication):
 
     def ready_successor(self, now_boot_us: int) -> str:
         """Return the target of a leadership transfer once all entries are committed, applied and sent to it."""
-        raft, one = self._raft, self._progress.get(self._successor)
-        if one is None or not self.is_handing_over(now_boot_us):
+        raft, progress = self._raft, self._progress.get(self._successor)
+        if progress is None or not self.is_handing_over(now_boot_us):
             return ""
-        return self._successor if min(one.match_index, raft.applied_index) >= raft.log.last_index else ""
+        return self._successor if min(progress.match_index, raft.applied_index) >= raft.log.last_index else ""
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
         if self._raft.role != "leader":
             return None
         if self.ready_successor(now_boot_us):
             return now_boot_us
-        return earliest(*(self._due_us(id_, one) for id_, one in self._progress.items()))
+        return earliest(*(self._due_us(id_, progress) for id_, progress in self._progress.items()))
 
 
 class EtcdLedger(BaseLedger):

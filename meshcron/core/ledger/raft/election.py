@@ -276,7 +276,7 @@ class Election:
 
         The election has waited for the disk since, and the cluster's time would otherwise be behind by that much.
         """
-        return Clocks(dict(self._marks), {one: now_boot_us + ahead_us for one, ahead_us in self._walls.items()})
+        return Clocks(dict(self._marks), {node_id: now_boot_us + ahead_us for node_id, ahead_us in self._walls.items()})
 
     def take_over(self, sender: str, message: TakeOver, turn: Turn) -> None:
         """Start an election immediately, because the leader is transferring leadership to this agent.
