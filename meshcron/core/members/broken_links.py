@@ -29,26 +29,26 @@ class BrokenLinks:
         return sorted(pair for pair, since_us in self._since_boot_us.items() if since_us <= before_us)
 
     def _pairs(self, now: Instant) -> list[tuple[str, str]]:
-        voters = [one for one in self._known.roster() if one.voter]
+        voters = [member for member in self._known.roster() if member.voter]
         if len(voters) < 3:  # only a third voter can know that both are online
             return []
-        reports = self._reports({one.node_id for one in voters}, now)
-        online = [one for one in voters if any(one.node_id not in unheard for unheard in reports.values())]
-        highest = max(one.priority for one in voters)
+        reports = self._reports({voter.node_id for voter in voters}, now)
+        online = [voter for voter in voters if any(voter.node_id not in unheard for unheard in reports.values())]
+        highest = max(voter.priority for voter in voters)
         found = []
-        for one, other in combinations(sorted(online, key=lambda one: one.name), 2):
-            ways = (one.node_id, other.node_id), (other.node_id, one.node_id)
+        for first, second in combinations(sorted(online, key=lambda voter: voter.name), 2):
+            ways = (first.node_id, second.node_id), (second.node_id, first.node_id)
             misses = [target in reports[source] for source, target in ways if source in reports]
             # A voter with a higher priority than both takes the leadership from them.
-            if misses and all(misses) and highest in (one.priority, other.priority):
-                found.append((one.name, other.name))
+            if misses and all(misses) and highest in (first.priority, second.priority):
+                found.append((first.name, second.name))
         return found
 
     def _reports(self, voters: set[str], now: Instant) -> dict[str, set[str]]:
         """Return whom each voter does not hear, for the voters that this agent hears."""
-        heard = {one for one in voters if self._known.is_heard(one, now)}
-        beats = {one: self._ring.beat_of(one) for one in heard}
-        reports = {one: {*beat.unheard, *beat.suspects} for one, beat in beats.items() if beat}
+        heard = {node_id for node_id in voters if self._known.is_heard(node_id, now)}
+        beats = {node_id: self._ring.beat_of(node_id) for node_id in heard}
+        reports = {node_id: {*beat.unheard, *beat.suspects} for node_id, beat in beats.items() if beat}
         if self._node_id in voters:
             reports[self._node_id] = voters - heard
         return reports

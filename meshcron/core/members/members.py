@@ -83,7 +83,7 @@ class KnownMembers:
         """The cluster's ledger. A worker learns it from the heartbeats of the members that are eligible to vote."""
         if self._settings.can_vote:
             return self._settings.ledger
-        beats = (self._ring.beat_of(one.node_id) for one in self.roster() if one.can_vote)
+        beats = (self._ring.beat_of(member.node_id) for member in self.roster() if member.can_vote)
         return "etcd" if any(beat is not None and beat.profile.ledger == "etcd" for beat in beats) else "embedded"
 
     def is_forming(self) -> bool:
@@ -114,14 +114,14 @@ class KnownMembers:
         if self._roster_basis != basis:
             self._roster_basis = basis
             known = news.members if news is not None else self._state_infos()
-            self._infos = {one.node_id: self._placed(one) for one in known}
+            self._infos = {member.node_id: self._placed(member) for member in known}
             self._roster = tuple(self._infos.values())
             self._voters = tuple(member.node_id for member in known if member.voter)
             self.places.set_members(self._infos)
         if self._placed_changes != self.places.changes:
             self._placed_changes = self.places.changes
             if moved := self._infos.keys() & self.places.take_changed():
-                self._infos.update({one: self._placed(self._infos[one]) for one in moved})
+                self._infos.update({node_id: self._placed(self._infos[node_id]) for node_id in moved})
                 self._roster = tuple(self._infos.values())
         return self._roster
 
@@ -193,7 +193,9 @@ class KnownMembers:
         key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.long_failed
         if self._holders[0] != key:
             members = self._state.members.values() if news is None else news.members
-            reported = frozenset() if news is None else frozenset(one.node_id for one in news.members if one.voter)
+            reported = (
+                frozenset() if news is None else frozenset(member.node_id for member in news.members if member.voter)
+            )
             voters = self._ledger.voters | reported if news is None or leads else reported
             self._holders = key, log_holders(members, voters, self._ring.long_failed)
         return self._holders[1]
@@ -224,8 +226,8 @@ class KnownMembers:
 
     def is_away(self, now: Instant) -> bool:
         """Whether this machine has `sometimes_offline` and hears no other member, like a laptop on a journey."""
-        others = (one.node_id for one in self.roster() if one.node_id != self._settings.node_id)
-        return is_sometimes_offline(self.facts) and not any(self.is_heard(one, now) for one in others)
+        others = (member.node_id for member in self.roster() if member.node_id != self._settings.node_id)
+        return is_sometimes_offline(self.facts) and not any(self.is_heard(node_id, now) for node_id in others)
 
     def is_in_touch(self, node_id: str, now: Instant) -> bool:
         """Whether a member is considered reachable, so that no join request to it is needed.
@@ -237,7 +239,7 @@ class KnownMembers:
             return True
         if self._connected is None or node_id in self._connected.dial or self.member(node_id) is None:
             return False
-        return any(not self._is_lost(one, now) for one in self._connected.dial)
+        return any(not self._is_lost(dialled_id, now) for dialled_id in self._connected.dial)
 
     def may_have_moved(self, node_id: str, named_boot_us: int, now: Instant) -> bool:
         """Whether a member may have moved to an address that was discovered at the time `named_boot_us`.
@@ -250,7 +252,7 @@ class KnownMembers:
 
     def unheard(self, now: Instant) -> tuple[str, ...]:
         dial = self._connected.dial if self._connected is not None else frozenset[str]()
-        return tuple(sorted(one for one in dial if not self.is_heard(one, now)))
+        return tuple(sorted(node_id for node_id in dial if not self.is_heard(node_id, now)))
 
     @property
     def is_dismissed(self) -> bool:
@@ -265,14 +267,14 @@ class KnownMembers:
         This local view is the only failure information while there is no leader.
         """
         own, members = self._settings.node_id, self.roster()
-        everyone = frozenset(one.node_id for one in members) - {own}
+        everyone = frozenset(member.node_id for member in members) - {own}
         listens = everyone if self.is_replica else to_hear(own, members, "")
-        return frozenset(one for one in listens if self._ring.is_missing(one, now.boot_us))
+        return frozenset(node_id for node_id in listens if self._ring.is_missing(node_id, now.boot_us))
 
     def out_of_reach(self, now: Instant) -> frozenset[str]:
         """Return the members whose silence means nothing, because neither they nor this agent accept connections."""
         closed = self._ring.closed if self._settings.node_id in self._ring.closed else ()
-        return frozenset(one for one in closed if not self.is_heard(one, now))
+        return frozenset(node_id for node_id in closed if not self.is_heard(node_id, now))
 
     def _is_lost(self, node_id: str, now: Instant) -> bool:
         """Whether to search for a member's address: it never sent a heartbeat, its process exited, or it is long
@@ -334,7 +336,7 @@ class KnownMembers:
         self.roster()  # tells the address book who the members are, so that it has room for them
         self._take_addresses(news.members)
         if self._ledger.votes and self._newer_news() and not self.may_be_replica():
-            self._ledger.stop_campaigning(frozenset(one.node_id for one in news.members if one.voter))
+            self._ledger.stop_campaigning(frozenset(member.node_id for member in news.members if member.voter))
 
     def take_change(self, change: RosterChange) -> None:
         """Apply a change of the member list from an agent that is eligible to vote.

@@ -39,7 +39,9 @@ class Outages:
             return
         if (known := self.open) is not None:
             receivers = tuple(sorted({*known.receivers, *outage.receivers}))
-            outage = replace(max(known, outage, key=lambda one: (one.number, one.sender)), receivers=receivers)
+            outage = replace(
+                max(known, outage, key=lambda version: (version.number, version.sender)), receivers=receivers
+            )
         if outage != self._last:
             self._last = outage
             turn.write(MetaRow(KEY, json_text(outage)))

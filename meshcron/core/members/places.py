@@ -114,7 +114,7 @@ class Places:
         if self._places.get(node_id) == place:
             return
         if node_id not in self._places and len(self._places) >= PLACES_MAX + len(self._members):
-            oldest = next(one for one in self._places if one not in self._members)
+            oldest = next(known_id for known_id in self._places if known_id not in self._members)
             del self._places[oldest]
             self._learned.pop(oldest, None)
         self._places[node_id] = place
@@ -124,9 +124,9 @@ class Places:
             self._changed.add(node_id)
 
 
-def hosts_of(one: Profile | MemberInfo) -> tuple[str, ...]:
+def hosts_of(agent: Profile | MemberInfo) -> tuple[str, ...]:
     """Return all hosts at which an agent may be reached, best first."""
-    return _merged(one.addresses, [one.endpoint.host] if one.endpoint is not None else [])
+    return _merged(agent.addresses, [agent.endpoint.host] if agent.endpoint is not None else [])
 
 
 def seen_at(hello: Hello, host: str) -> Hello:

@@ -12,12 +12,12 @@ from meshcron.formats.messages import MemberInfo, RosterChange, RosterNews
 
 def change_since(before: Sequence[MemberInfo], news: RosterNews) -> RosterChange:
     """Return the message that turns the member list `before` into the list in `news`."""
-    old = {one.node_id: one for one in before}
+    old = {member.node_id: member for member in before}
     return RosterChange(
         cluster=news.cluster,
         roster_index=news.roster_index,
-        members=tuple(one for one in news.members if old.get(one.node_id) != one),
-        removed=tuple(sorted(old.keys() - {one.node_id for one in news.members})),
+        members=tuple(member for member in news.members if old.get(member.node_id) != member),
+        removed=tuple(sorted(old.keys() - {member.node_id for member in news.members})),
         checksum=_checksum(news.members),
         origin=news.origin,
     )
@@ -25,10 +25,10 @@ def change_since(before: Sequence[MemberInfo], news: RosterNews) -> RosterChange
 
 def changed(before: Sequence[MemberInfo], change: RosterChange) -> tuple[MemberInfo, ...] | None:
     """Return the member list after `change`, or None if `before` lacks an earlier change."""
-    members = {one.node_id: one for one in (*before, *change.members)}
+    members = {member.node_id: member for member in (*before, *change.members)}
     for node_id in change.removed:
         members.pop(node_id, None)
-    after = tuple(sorted(members.values(), key=lambda one: one.number))
+    after = tuple(sorted(members.values(), key=lambda member: member.number))
     return after if _checksum(after) == change.checksum else None
 
 
@@ -36,16 +36,16 @@ def _checksum(members: Iterable[MemberInfo]) -> int:
     """Return a checksum of the members' committed records. Addresses are left out, because each agent knows others."""
     records = [
         (
-            one.node_id,
-            one.name,
-            one.number,
-            one.public_key,
-            one.voter,
-            one.priority,
-            one.can_vote,
-            one.leaving,
-            sorted(one.assigned_tags),
+            member.node_id,
+            member.name,
+            member.number,
+            member.public_key,
+            member.voter,
+            member.priority,
+            member.can_vote,
+            member.leaving,
+            sorted(member.assigned_tags),
         )
-        for one in members
+        for member in members
     ]
     return crc32(json.encode(records))
