@@ -43,7 +43,7 @@ class Deadlines:
         is low, because each pass removes at least half of the queue.
         """
         if self.too_many(busy):
-            self._heap = [one for one in self._heap if self._runs(one[1])]
+            self._heap = [deadline for deadline in self._heap if self._runs(deadline[1])]
             heapq.heapify(self._heap)
 
     def too_many(self, busy: int) -> bool:

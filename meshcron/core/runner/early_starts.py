@@ -121,6 +121,6 @@ class EarlyStarts:
         return self._cancel([execution_id for _, execution_id in heapq.nlargest(missing, later)])
 
     def _cancel(self, execution_ids: list[str]) -> list[str]:
-        fresh = [one for one in execution_ids if one not in self._cancelling]
+        fresh = [execution_id for execution_id in execution_ids if execution_id not in self._cancelling]
         self._cancelling.update(fresh)
         return fresh

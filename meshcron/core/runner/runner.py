@@ -655,7 +655,9 @@ class Runner:
         ours = sum(seen.incarnation == self._incarnation for seen in active)  # adopted processes may exceed the slots
         assert ours <= self.slots.total, f"{ours} executions of this start in {self.slots.total} slots"
         assert len(self.early) <= WAITING_MAX, f"{len(self.early)} processes wait at a barrier"
-        assert all(one in self.early for one in self._stops), "a stop request will never be acknowledged"
+        assert all(execution_id in self.early for execution_id in self._stops), (
+            "a stop request will never be acknowledged"
+        )
         assert not self._deadlines.too_many(len(active)), f"{len(self._deadlines)} deadlines, {len(active)} executions"
         self._records.check(held=len(self._reboots))
 

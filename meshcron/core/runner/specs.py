@@ -164,7 +164,7 @@ class Specs:
             return
         self._looked_boot_us = now_us
         self._used.update(dict.fromkeys(needed, now_us))
-        stale = [one for one in self._specs if now_us - self._used.setdefault(one, now_us) > SPEC_KEPT_US]
+        stale = [digest for digest in self._specs if now_us - self._used.setdefault(digest, now_us) > SPEC_KEPT_US]
         for digest in stale:
             del self._specs[digest], self._used[digest]
         if stale:
