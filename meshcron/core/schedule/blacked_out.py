@@ -81,11 +81,11 @@ def _is_covered_until_expiry(job: Job, created_us: int) -> bool:
 
 def _gaps(texts: tuple[str, ...]) -> Iterator[tuple[int, int]]:
     """The ranges of one week that no weekly window covers, in seconds of local time."""
-    windows = [one for one in map(read_window, texts) if one.is_weekly]
-    times = {0, DAY_S, *(one.begin for one in windows), *(one.end for one in windows)}
+    windows = [window for window in map(read_window, texts) if window.is_weekly]
+    times = {0, DAY_S, *(window.begin for window in windows), *(window.end for window in windows)}
     days = range(WEEK_DAYS, 2 * WEEK_DAYS)  # any week but the first, before which no window can have begun
     for begin, end in pairwise(sorted({day * DAY_S + time for day in days for time in times})):
-        if all(one.end_at(begin) is None for one in windows):
+        if all(window.end_at(begin) is None for window in windows):
             yield begin, end
 
 

@@ -70,7 +70,7 @@ def _rows(text: str) -> list[_Row]:
 
 def _cells(line: str, separators: str) -> list[str]:
     unquoted = _QUOTED.sub("", line)
-    separator = next((each for each in separators if each in unquoted), separators[0])
+    separator = next((separator for separator in separators if separator in unquoted), separators[0])
     try:
         cells = next(csv.reader([line], delimiter=separator, skipinitialspace=separator != " "))
     except csv.Error:  # a cell of more than 128 KiB

@@ -31,9 +31,9 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
     if job.weeks > 1:
         day = wall_clock(found.timezone).reading(job.starts_at_wall_us // SECOND_US) // DAY_S
         monday = day - (day + EPOCH_WEEKDAY) % WEEK_DAYS
-        found = _with_parts(found, [EveryFewWeeks(*_about(one), one, job.weeks, monday) for one in found.parts])
+        found = _with_parts(found, [EveryFewWeeks(*_about(part), part, job.weeks, monday) for part in found.parts])
     if job.jitter:
-        delayed = [JitteredSchedule(*_about(one), one, found, job.jitter, job.seed) for one in found.parts]
+        delayed = [JitteredSchedule(*_about(part), part, found, job.jitter, job.seed) for part in found.parts]
         found = _with_parts(found, delayed)
     return found
 

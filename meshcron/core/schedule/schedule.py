@@ -205,14 +205,14 @@ class UnionSchedule(Schedule):
     inner: tuple[Schedule, ...]
 
     def next_after(self, wall_us: int) -> int | None:
-        return min((tick for one in self.inner if (tick := one.next_after(wall_us)) is not None), default=None)
+        return min((tick for part in self.inner if (tick := part.next_after(wall_us)) is not None), default=None)
 
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
-        ticks = (one.latest_before(wall_us, after_us) for one in self.inner)
+        ticks = (part.latest_before(wall_us, after_us) for part in self.inner)
         return max((tick for tick in ticks if tick is not None), default=None)
 
     def describe(self) -> str:
-        first, *others = (one.describe() for one in self.inner)
+        first, *others = (part.describe() for part in self.inner)
         return "; ".join([first, *(words[0].lower() + words[1:] for words in others)])
 
     @property
@@ -271,7 +271,7 @@ def zone_of(text: str, timezone: str) -> str:
 def crontab_days_matter(schedule: Schedule) -> bool:
     """Whether `crontab_days` changes the days on which a schedule runs. The schedule must have been parsed with that
     option."""
-    return any(isinstance(one, CronSchedule) and one.both_days for one in schedule.parts)
+    return any(isinstance(part, CronSchedule) and part.both_days for part in schedule.parts)
 
 
 def check_fires(schedule: Schedule, after_us: int) -> None:
@@ -279,14 +279,14 @@ def check_fires(schedule: Schedule, after_us: int) -> None:
 
     The error has column 0.
     """
-    for one in schedule.parts:
-        if one.kind in ("manual", "reboot") or one.next_after(after_us) is not None:
+    for part in schedule.parts:
+        if part.kind in ("manual", "reboot") or part.next_after(after_us) is not None:
             continue
-        if not isinstance(one, CronSchedule):
+        if not isinstance(part, CronSchedule):
             raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
-        never = "never fires" if one is schedule else f"{one.text} never fires"
-        if matcher_of(one.expression, one.both_days).matches:
-            raise InvalidSchedule(f"{never}: the clocks of {one.timezone} always skip the time", "another hour")
+        never = "never fires" if part is schedule else f"{part.text} never fires"
+        if matcher_of(part.expression, part.both_days).matches:
+            raise InvalidSchedule(f"{never}: the clocks of {part.timezone} always skip the time", "another hour")
         raise InvalidSchedule(f"{never}: none of its months has that day", "another day or month")
 
 
@@ -356,7 +356,7 @@ def _parse_union(text: str, body: CronToken, zone: str, name: str, *, crontab_da
             part.refuse(f"{word} cannot be combined with another schedule", "use cron expressions, or a second job")
         else:
             parts.append(_parse_nickname(part.text, part, zone, 0))
-    return UnionSchedule(text, zone, "cron", all(one.follows_wall_clock for one in parts), tuple(parts))
+    return UnionSchedule(text, zone, "cron", all(part.follows_wall_clock for part in parts), tuple(parts))
 
 
 def _parse_nickname(text: str, body: CronToken, zone: str, anchor_us: int) -> Schedule:
