@@ -92,7 +92,7 @@ class Backlog:
             if not some:
                 return
             left -= len(some)
-            newest = next((one.number for one in reversed(reports) if one.kind == "ended"), 0)
+            newest = next((report.number for report in reversed(reports) if report.kind == "ended"), 0)
             yield JobReports(uid, grant_of(uid), tuple(some), newest)
 
     def _keep(self, uid: int, report: Report) -> None:

@@ -83,21 +83,21 @@ class Definitions:
         paused_tags = tuple(self._paused_parts(member))
         return tuple(
             Listed(
-                one.uid,
-                one.grant,
-                self._digest(one, paused_tags),
-                one.stage == "leaving",
-                one.is_new,
-                one.number,
-                one.reported_wall_us,
+                holder.uid,
+                holder.grant,
+                self._digest(holder, paused_tags),
+                holder.stage == "leaving",
+                holder.is_new,
+                holder.number,
+                holder.reported_wall_us,
             )
-            for one in self._state.holders.on(member)
-            if one.stage != "waiting"
+            for holder in self._state.holders.on(member)
+            if holder.stage != "waiting"
         )
 
     def digest_on(self, member: int) -> int:
         """Return what a member that is up to date says in its heartbeats: the sum of its digests."""
         if member not in self._sums:
             paused_tags = tuple(self._paused_parts(member))
-            self._sums[member] = sum(self._digest(one, paused_tags) for one in self._state.holders.on(member))
+            self._sums[member] = sum(self._digest(holder, paused_tags) for holder in self._state.holders.on(member))
         return self._sums[member]

@@ -86,7 +86,7 @@ class Hold:
         now_us = turn.now.wall_us
         pauses = tuple((since if until else min(since, now_us), until) for since, until in new.pauses)
         parts = {
-            tag: replace(one, since_wall_us=min(one.since_wall_us, now_us)) for tag, one in new.paused_parts.items()
+            tag: replace(part, since_wall_us=min(part.since_wall_us, now_us)) for tag, part in new.paused_parts.items()
         }
         new = replace(new, pauses=pauses, paused_parts=parts)
         if self.definition is not None and self.definition.secrets != new.secrets:

@@ -87,7 +87,7 @@ class LocalScheduler:
                 if not 0 < _tick_of(hold) <= wall_us:
                     self._on_time_us.pop(hold, None)
                 elif len(hold.mark.running) == running:  # after a skip, its catch-up may precede those of others
-                    insort(self._due, hold, key=lambda one: -_tick_of(one))
+                    insort(self._due, hold, key=lambda due_hold: -_tick_of(due_hold))
             else:
                 self._waiting.add(hold)
                 undecided.append(hold)
@@ -133,12 +133,12 @@ class LocalScheduler:
         wall_us = turn.now.wall_us
         holds = [hold for hold in self._holds.values() if hold.definition]
         recheck_us = INDEFINITE_US
-        for hold in (one for one in holds if one.state.cursor_wall_us > wall_us):
+        for hold in (hold for hold in holds if hold.state.cursor_wall_us > wall_us):
             if self._precedes(hold, turn):
                 recheck_us = wall_us + RECHECK_US
             else:
                 self._step_back(hold, turn)
-        self._due = sorted((one for one in holds if 0 < one.state.next_wall_us <= wall_us), key=_tick_of)[::-1]
+        self._due = sorted((hold for hold in holds if 0 < hold.state.next_wall_us <= wall_us), key=_tick_of)[::-1]
         self.next_wall_us = min([recheck_us, *(tick for tick in map(_tick_of, holds) if tick > wall_us)])
 
     def _precedes(self, hold: Hold, turn: Turn) -> bool:
@@ -200,7 +200,9 @@ class LocalScheduler:
         return replace(skip, reason=skip.reason + note)
 
     def _skip(self, hold: Hold, skip: Skip, turn: Turn) -> None:
-        just_started = (one.run for one in hold.mark.running.values() if one.tick_wall_us == hold.state.cursor_wall_us)
+        just_started = (
+            running.run for running in hold.mark.running.values() if running.tick_wall_us == hold.state.cursor_wall_us
+        )
         run = next(just_started, 0)
         if is_late(hold.state, turn.now.wall_us):
             hold.jump(skip.to_wall_us, skip.to_wall_us + 1)

@@ -68,7 +68,7 @@ class Standalone:
 
     def start(self, turn: Turn) -> None:
         """Drop the jobs that were stored under another node id, as in a data directory that was adopted."""
-        self._drop([one for one in self.holds.values() if one.mark.node_id != self._settings.node_id], turn)
+        self._drop([hold for hold in self.holds.values() if hold.mark.node_id != self._settings.node_id], turn)
         for hold in self.holds.values():
             if hold.definition and not self._is_readable(hold.definition, turn):
                 self._stop(hold, turn)
@@ -190,7 +190,7 @@ class Standalone:
 
     def _note_leaving(self, staying: set[int]) -> None:
         """Remember how far the jobs that leave have run. One may have been deleted, and added again under its name."""
-        for hold in (one for uid, one in self.holds.items() if uid not in staying):
+        for hold in (hold for uid, hold in self.holds.items() if uid not in staying):
             name = hold.definition.job.name if hold.definition else hold.mark.former_name
             self._ran[name] = max(self._ran.get(name, 0), hold.mark.last_run_wall_us)
 
@@ -235,7 +235,7 @@ class Standalone:
         self._runner.erase_specs({uid for uid, hold in self.holds.items() if not hold.definition}, turn)
 
     def _drop(self, holds: list[Hold], turn: Turn) -> None:
-        self._runner.erase_specs({one.mark.uid for one in holds}, turn)
+        self._runner.erase_specs({hold.mark.uid for hold in holds}, turn)
         for hold in holds:
             uid = hold.mark.uid
             hold.undefine(turn)
@@ -248,7 +248,7 @@ class Standalone:
     def removed(self, turn: Turn) -> None:
         """Stop all jobs, because a member says that this machine was removed. If it is wrong, the leader resends
         them."""
-        for hold in [one for one in self.holds.values() if one.definition]:
+        for hold in [hold for hold in self.holds.values() if hold.definition]:
             self._stop(hold, turn)
         self._erase_specs(turn)
 
@@ -305,7 +305,7 @@ class Standalone:
     def _send(self, turn: Turn) -> None:
         self._send_boot_us = turn.now.boot_us + RESEND_US
         items = tuple(self.backlog.oldest(lambda uid: self.holds[uid].mark.grant))
-        for hold in (self.holds[one.uid] for one in items):
+        for hold in (self.holds[job_reports.uid] for job_reports in items):
             hold.sent_number = hold.mark.number
         turn.after_writes(Send(self._runner.leader, LocalReports(turn.now.wall_us, items)))
 
@@ -321,7 +321,7 @@ class Standalone:
     # For users of this machine
 
     def pause(self, call_id: str, command: PauseLocally, turn: Turn) -> None:
-        found = [one for one in self.holds.values() if one.definition and command.name in ("", one.state.job.name)]
+        found = [hold for hold in self.holds.values() if hold.definition and command.name in ("", hold.state.job.name)]
         if command.name and not found:
             turn.at_once(Respond(call_id, NotFound("standalone job on this machine", command.name)))
             return
@@ -329,12 +329,12 @@ class Standalone:
             if hold.mark.paused != command.pause:
                 hold.mark.paused = command.pause
                 self.backlog.add(hold, Report("position"), turn)
-        turn.after_writes(Respond(call_id, tuple(sorted(one.state.job.name for one in found))))
+        turn.after_writes(Respond(call_id, tuple(sorted(hold.state.job.name for hold in found))))
 
     def jobs(self) -> list[LocalJob]:
         """Return the jobs that this machine starts by itself, by name."""
         found = []
-        for hold in (one for one in self.holds.values() if one.definition):
+        for hold in (hold for hold in self.holds.values() if hold.definition):
             state, mark = hold.state, hold.mark
             quiet = hold.quiet(state, state.next_wall_us) if state.next_wall_us else None
             reports = self.backlog.reports.get(mark.uid, ())
@@ -345,13 +345,13 @@ class Standalone:
                 paused=mark.paused,
                 running=len(mark.running),
                 last=mark.last,
-                unreported=sum(one.kind in ("ended", "skipped") for one in reports),
+                unreported=sum(report.kind in ("ended", "skipped") for report in reports),
             )
             found.append(job)
-        return sorted(found, key=lambda one: one.job.name)
+        return sorted(found, key=lambda local_job: local_job.job.name)
 
     def may_lack_record(self, execution_id: str, applied_index: int) -> bool:
         """Whether the record of an execution may still be on its way to this agent. `applied_index` is its position in
         the log, or 0 if it has no copy."""
-        is_behind = applied_index > 0 and any(one.mark.recorded_index > applied_index for one in self.holds.values())
+        is_behind = applied_index > 0 and any(hold.mark.recorded_index > applied_index for hold in self.holds.values())
         return is_behind or execution_id in self.backlog.execution_ids
