@@ -202,10 +202,10 @@ class StepDetector:
         their clocks is. Delay only makes a clock seem slow, so the step is the highest of the readings.
         """
         sign = 1 if agreed_us > 0 else -1
-        if 2 * sum(sign * one > STEP_US for one in each_us) <= voters:
+        if 2 * sum(sign * reading_us > STEP_US for reading_us in each_us) <= voters:
             self._readings_us = []
             return 0
-        if any(abs(agreed_us - one) > STEP_US for one in self._readings_us):
+        if any(abs(agreed_us - reading_us) > STEP_US for reading_us in self._readings_us):
             self._readings_us = []
         self._readings_us.append(agreed_us)
         if len(self._readings_us) < STEP_READINGS:
@@ -237,7 +237,7 @@ class SkewDetector:
         An `online` member without a measurement keeps its count, because its next heartbeat is not due yet.
         """
         before = self._seen
-        self._seen = {one: before[one] for one in online if one in before and one not in ahead_us}
+        self._seen = {node_id: before[node_id] for node_id in online if node_id in before and node_id not in ahead_us}
         for node_id, ahead in ahead_us.items():
             if abs(ahead) <= AGREE_US:
                 self._wrong.pop(node_id, None)

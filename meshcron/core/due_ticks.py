@@ -47,7 +47,7 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
 def next_new_tick(schedule: Schedule, job: Job, after_wall_us: int, decided: Decided, landed_wall_us: int) -> int:
     """Like `next_tick`, but pass over the ticks that the job must not repeat."""
     if decided.ranges and len(schedule.parts) > 1:
-        ticks = (next_new_tick(one, job, after_wall_us, decided, landed_wall_us) for one in schedule.parts)
+        ticks = (next_new_tick(part, job, after_wall_us, decided, landed_wall_us) for part in schedule.parts)
         return min(filter(None, ticks), default=0)
     tick, is_fixed = next_tick(schedule, job, after_wall_us), schedule.follows_wall_clock
     while tick and (until_us := repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)):

@@ -74,11 +74,11 @@ class AgentHost:
 
     def peers(self, now: Instant) -> dict[str, Heartbeat]:
         ring = self._ring
-        heard = (one.node_id for one in self._known().roster() if ring.is_heard(one.node_id, now.boot_us))
+        heard = (member.node_id for member in self._known().roster() if ring.is_heard(member.node_id, now.boot_us))
         return {
-            one: replace(beat, wall_us=beat.wall_us + ring.silent_us(one, now.boot_us))
-            for one in heard
-            if not ring.cannot_reach_us(one) and (beat := ring.beat_of(one))
+            node_id: replace(beat, wall_us=beat.wall_us + ring.silent_us(node_id, now.boot_us))
+            for node_id in heard
+            if not ring.cannot_reach_us(node_id) and (beat := ring.beat_of(node_id))
         }
 
     def gates(self) -> tuple[tuple[str, int], ...]:

@@ -16,7 +16,10 @@ def has_already_run(state: State, job: Job) -> bool:
     """Whether a success has deleted a job with the same name and `@at` time, once that time was decided."""
     at_us = _instant_us(job.schedule) if job.runs_once else 0
     earlier = state.finished.by_name.get(job.name, ()) if at_us else ()
-    return any(at_us <= one.cursor_wall_us and one.schedule and _instant_us(one.schedule) == at_us for one in earlier)
+    return any(
+        at_us <= finished.cursor_wall_us and finished.schedule and _instant_us(finished.schedule) == at_us
+        for finished in earlier
+    )
 
 
 def _instant_us(schedule: str) -> int:

@@ -27,9 +27,11 @@ class Parents:
         self._state = state
         self._wall_us = wall_us
         self.join = state.joins.get(child.uid) or Join(child.uid, ())
-        self.roots = {one.uid: _roots(state, one) for one in filter(None, map(state.named, child.job.parent_jobs))}
+        self.roots = {
+            parent.uid: _roots(state, parent) for parent in filter(None, map(state.named, child.job.parent_jobs))
+        }
         """By the uid of each parent: the jobs whose schedules give it its logical times, by their uids."""
-        self._schedules = {uid: one for roots in self.roots.values() for uid, one in roots.items()}
+        self._schedules = {uid: schedule for roots in self.roots.values() for uid, schedule in roots.items()}
         self.boundary_us = self.join.boundary_wall_us or self.join.since_wall_us or child.created_wall_us
         """If the parents are far apart, the first that is due after this time begins each round (parent_order.py)."""
         self.rounds = rounds_of(frozenset(self._schedules.values()), self.boundary_us)
@@ -46,8 +48,10 @@ class Parents:
 
     def _round_time_us(self, run: ParentRun) -> int:
         """Return the time that decides the round of a run."""
-        ticks = [(one.next_after(run.time_us - 1), one) for one in self.roots[run.parent].values()]
-        return min((tick for tick, one in ticks if tick and self._stands_for(run, tick, one)), default=run.time_us)
+        ticks = [(schedule.next_after(run.time_us - 1), schedule) for schedule in self.roots[run.parent].values()]
+        return min(
+            (tick for tick, schedule in ticks if tick and self._stands_for(run, tick, schedule)), default=run.time_us
+        )
 
     def _stands_for(self, run: ParentRun, tick: int, schedule: Schedule) -> bool:
         """A run of 02:00 follows its schedule to 02:30. A repeat for 00:00 stands for the first tick of its date."""
@@ -70,7 +74,7 @@ class Parents:
     def counting(self, runs: Iterable[ParentRun], span: range) -> list[ParentRun]:
         """Return the runs that count for a round."""
         from_us = self.rounds.previous_us(span)
-        return [one for one in runs if one.parent in self.roots and one.time_us >= from_us and self._counts(one, span)]
+        return [run for run in runs if run.parent in self.roots and run.time_us >= from_us and self._counts(run, span)]
 
     def _counts(self, run: ParentRun, span: range) -> bool:
         if run.parent not in self.frequent:
@@ -101,11 +105,11 @@ def _date(schedule: Schedule, wall_us: int) -> str:
 def _roots(state: State, job: JobState) -> dict[int, Schedule]:
     """Return a job's own schedule if it recurs, or else those of its ancestors."""
     found, queue, seen = {}, [job], {job.job.name}
-    for one in queue:
-        schedule = plain_schedule(one.job, one.created_wall_us)
-        if shortest_interval_us(schedule) or not one.job.parent_jobs:
-            found[one.uid] = schedule
+    for ancestor in queue:
+        schedule = plain_schedule(ancestor.job, ancestor.created_wall_us)
+        if shortest_interval_us(schedule) or not ancestor.job.parent_jobs:
+            found[ancestor.uid] = schedule
             continue
-        queue += filter(None, (state.named(name) for name in one.job.parent_jobs if name not in seen))
-        seen.update(one.job.parent_jobs)
+        queue += filter(None, (state.named(name) for name in ancestor.job.parent_jobs if name not in seen))
+        seen.update(ancestor.job.parent_jobs)
     return found

@@ -1257,7 +1257,7 @@ MUTATIONS = (
         "the leader tells where everybody is",
         Heartbeats,
         "_broadcast_addresses",
-        "turn.at_once(Send(one.node_id, news))",
+        "turn.at_once(Send(member.node_id, news))",
         "pass",
         addresses.test_agents_of_the_first_release_learn_all_addresses_from_the_leader,
         "not all reach each other",
