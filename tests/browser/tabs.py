@@ -1,12 +1,11 @@
-"""A tab of Chromium and a tab of Firefox with the same methods, so that one test runs in both browsers."""
+"""A tab that can be hidden and gets key presses, with the same methods in Chromium and in Firefox."""
 
 from __future__ import annotations
-
-from typing import Any
 
 from playwright.sync_api import Page
 
 from tests.browser import firefox as webdriver
+from tests.browser.chromium import Chromium
 from tests.browser.firefox import Firefox
 
 SET_HIDDEN = """hidden => {
@@ -15,42 +14,26 @@ SET_HIDDEN = """hidden => {
 }"""
 
 
-class ChromiumTab:
+class ChromiumTab(Chromium):
     """Playwright keeps every page visible, so `hide` only makes the page's scripts believe that it is hidden."""
 
     def __init__(self, page: Page) -> None:
-        self.page = page
-
-    def open(self, url: str) -> None:
-        self.page.goto(url)
+        super().__init__(page.context)
+        self.tab = page
 
     def open_beside(self, url: str) -> None:
         """Hides this tab, and continues in a new one."""
         self.hide()
-        self.page = self.page.context.new_page()
-        self.open(url)
-
-    def evaluate(self, expression: str) -> Any:
-        return self.page.evaluate(expression)
-
-    def click(self, selector: str) -> None:
-        self.page.click(selector)
-
-    def click_and_load(self, selector: str) -> None:
-        with self.page.expect_navigation():
-            self.page.click(selector)
-
-    def fill(self, selector: str, text: str) -> None:
-        self.page.fill(selector, text)
+        self.new_tab(url)
 
     def press(self, selector: str, key: str) -> None:
-        self.page.press(selector, key)
+        self.tab.press(selector, key)
 
     def hide(self) -> None:
-        self.page.evaluate(SET_HIDDEN, True)
+        self.tab.evaluate(SET_HIDDEN, True)
 
     def show(self) -> None:
-        self.page.evaluate(SET_HIDDEN, False)
+        self.tab.evaluate(SET_HIDDEN, False)
 
 
 class FirefoxTab:
