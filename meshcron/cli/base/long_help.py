@@ -82,10 +82,10 @@ class LongHelp(click.Command):
 
     def _sections(self, ctx: click.Context) -> dict[str, list[tuple[str, str]]]:
         """The rows of the visible options by title. Each option is in one section."""
-        options = {one.opts[0]: one for one in self.get_params(ctx) if isinstance(one, click.Option)}
+        options = {param.opts[0]: param for param in self.get_params(ctx) if isinstance(param, click.Option)}
         titled = [(COMMON, options.pop(name)) for name in self.common]
-        titled += [(one.section, one) for one in options.values() if isinstance(one, SectionOption)]
-        titled += [(OTHER, one) for one in options.values() if not isinstance(one, SectionOption)]
+        titled += [(option.section, option) for option in options.values() if isinstance(option, SectionOption)]
+        titled += [(OTHER, option) for option in options.values() if not isinstance(option, SectionOption)]
         sections: dict[str, list[tuple[str, str]]] = {}
         for title, option in titled:
             if row := option.get_help_record(ctx):

@@ -223,7 +223,11 @@ def on_machine(
         if repeatable:
             return every
         if len(every) > 1 and not ctx.resilient_parsing:
-            remedy = "use --tag for several machines" if any("--tag" in one.opts for one in ctx.command.params) else ""
+            remedy = (
+                "use --tag for several machines"
+                if any("--tag" in command_param.opts for command_param in ctx.command.params)
+                else ""
+            )
             if names:
                 raise click.UsageError(f"--on takes one machine; {remedy or 'run the command once for each'}", ctx)
             warn(f"--agent is repeated, and only the last name counts: {every[-1]}" + (remedy and f"; {remedy}"))

@@ -104,7 +104,7 @@ def add_commands(group: click.Group, kind: Kind) -> None:
             found: list[Resource] = client.get(url_path(kind.path))
         print_warnings(screen, *found)
         empty = f"No {kind.noun}s. Try: {kind.example}"
-        screen.listing(found, kind.titles, (kind.row(screen, one) for one in found), empty)
+        screen.listing(found, kind.titles, (kind.row(screen, resource) for resource in found), empty)
 
     metavar, count = ("NAME...", -1) if kind.removes_several else ("NAME", 1)
 

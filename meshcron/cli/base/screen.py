@@ -127,7 +127,9 @@ class Screen:
         for number, lines in enumerate(body):
             for line in lines:
                 parts = zip(table.columns, line, strict=True)
-                click.echo(GAP.join(_colored(one.title, one.cells[number], part) for one, part in parts).rstrip())
+                click.echo(
+                    GAP.join(_colored(column.title, column.cells[number], part) for column, part in parts).rstrip()
+                )
             if table.details and table.details[number]:
                 for text in wrap(table.details[number], limit - len(INDENT)):
                     click.echo(INDENT + text)

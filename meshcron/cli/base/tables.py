@@ -114,21 +114,21 @@ def fitted(titles: Sequence[str], rows: Sequence[Sequence[Cell]], limit: int, la
     columns, then hides optional columns, and finally wraps the widest columns. No cell is truncated.
     """
     full = unlimited(titles, rows).columns
-    columns = [one._replace(heading=TERMINAL_TITLES.get(one.title, one.title)) for one in full]
-    if layout.wide or _total(one.full_width for one in columns) <= limit:
-        return Table(columns, [one.full_width for one in columns])
-    columns = [one._replace(cells=[row[at].short for row in rows]) for at, one in enumerate(columns)]
+    columns = [column._replace(heading=TERMINAL_TITLES.get(column.title, column.title)) for column in full]
+    if layout.wide or _total(column.full_width for column in columns) <= limit:
+        return Table(columns, [column.full_width for column in columns])
+    columns = [column._replace(cells=[row[at].short for row in rows]) for at, column in enumerate(columns)]
     details: list[str] = []
-    if layout.detail and _total(one.full_width for one in columns) > limit:
+    if layout.detail and _total(column.full_width for column in columns) > limit:
         details = ["" if cell == EMPTY else cell for cell in columns.pop(titles.index(layout.detail)).cells]
     for column in _in_hiding_order(columns, layout.extra):
-        if _total(one.full_width for one in columns) > limit:
+        if _total(column.full_width for column in columns) > limit:
             columns.remove(column)
     shown = list(columns)
     for column in _in_hiding_order(columns, layout.optional):
-        if _total(one.readable_width for one in shown) > limit:
+        if _total(column.readable_width for column in shown) > limit:
             shown.remove(column)
-    hidden = [one.heading for one in columns if one not in shown and one.has_values]
+    hidden = [column.heading for column in columns if column not in shown and column.has_values]
     return Table(shown, _widths(shown, limit), details, hidden)
 
 
@@ -148,7 +148,7 @@ def _widths(columns: Sequence[Column], limit: int) -> list[int]:
 
 
 def _total(widths: Iterable[int]) -> int:
-    return sum(each + len(GAP) for each in widths) - len(GAP)
+    return sum(width + len(GAP) for width in widths) - len(GAP)
 
 
 def width(text: str) -> int:

@@ -88,7 +88,7 @@ def names_day(text: str) -> bool:
 def days(option: str, text: str, today: date) -> tuple[date, date]:
     """Parse `DAY` or `DAY..DAY`. A weekday is the latest one up to `today`. Raises Failure."""
     try:
-        first, last = (_day(one.lower(), today) for one in (text.split("..") if ".." in text else (text, text)))
+        first, last = (_day(bound.lower(), today) for bound in (text.split("..") if ".." in text else (text, text)))
     except ValueError:
         example = "yesterday, tuesday, 2030-01-31 or 2030-01-28..2030-01-31"
         raise Failure(f'{option}: "{text}" is not a day. Try: {example}', USAGE) from None

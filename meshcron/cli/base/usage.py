@@ -184,7 +184,7 @@ def _commands(ctx: click.Context) -> list[str]:
 
 
 def _question(suggestions: Sequence[str]) -> str:
-    quoted = " or ".join(f'"{one}"' for one in suggestions)
+    quoted = " or ".join(f'"{suggestion}"' for suggestion in suggestions)
     return f", did you mean {quoted}?" if quoted else ""
 
 

@@ -15,14 +15,14 @@ def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: C
 
     An older agent reports no closed ports.
     """
-    note = closed_note([one["Name"] for one in members if one.get("closed_ports")])
+    note = closed_note([member["Name"] for member in members if member.get("closed_ports")])
     if not note:
         return
     screen.note(f"{note[0].upper()}{note[1:]}.")
     candidates = [
-        Candidate(one["Name"], one["voter"], one["facts"], one["closed_ports"])
-        for one in members
-        if one["voter"] or (one["role"] != "worker" and MEMBER_STATUS.get(one["Status"]) == "alive")
+        Candidate(member["Name"], member["voter"], member["facts"], member["closed_ports"])
+        for member in members
+        if member["voter"] or (member["role"] != "worker" and MEMBER_STATUS.get(member["Status"]) == "alive")
     ]
     if warning := lost_votes_warning(candidates, on_etcd=mesh().get("ledger") == "etcd"):
         screen.warning(warning)

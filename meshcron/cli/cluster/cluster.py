@@ -119,10 +119,12 @@ def _show(
 
 def _warn_of_standalone(screen: Screen, jobs: list[Json], members: list[Member]) -> None:
     """Print each note about a machine once, with the jobs that it applies to. A sleeping machine may be silent."""
-    expected = {(kind, one["Name"]) for one in members if one.get("asleep") for kind in ("no_report", "outdated")}
+    expected = {
+        (kind, member["Name"]) for member in members if member.get("asleep") for kind in ("no_report", "outdated")
+    }
     found: dict[str, list[str]] = {}
     for job in sorted(jobs, key=lambda job: str(job["name"])):
-        for note in (one for one in job["notes"] if (one["kind"], one["machine"]) not in expected):
+        for note in (note for note in job["notes"] if (note["kind"], note["machine"]) not in expected):
             found.setdefault(note_text(screen, note), []).append(job["name"] + (" (deleted)" if job["deleted"] else ""))
     for text, names in found.items():
         screen.warning(f"{listed(names)}: {text}")
@@ -164,13 +166,15 @@ def jobs_losing(client: Client, name: str, removed: Collection[str] = ()) -> lis
 
     The agent may not know yet that the machines in `removed` are leaving.
     """
-    members = [one for one in optional_list(client, "members") if one["Name"] not in removed]
-    leaving = [one for one in members if name in (one["Name"], one.get("id"))]
-    staying = [one for one in members if one not in leaving and MEMBER_STATUS.get(one["Status"]) != "leaving"]
+    members = [member for member in optional_list(client, "members") if member["Name"] not in removed]
+    leaving = [member for member in members if name in (member["Name"], member.get("id"))]
+    staying = [
+        member for member in members if member not in leaving and MEMBER_STATUS.get(member["Status"]) != "leaving"
+    ]
 
     def depends(job: Mapping[str, Any], member: Mapping[str, Any]) -> bool:
         tags = without_counts(job["tags"])
-        own, *others = (has_tags(tags, one["Tags"], one["facts"]) for one in (member, *staying))
+        own, *others = (has_tags(tags, machine["Tags"], machine["facts"]) for machine in (member, *staying))
         return member["Name"] in (job.get("needs") or ()) or (own and not any(others))
 
     jobs = optional_list(client, "jobs") if leaving else []
@@ -186,7 +190,9 @@ def warn_of_lost_machine(screen: Screen, name: str, jobs: list[str]) -> None:
 
 def _member_counts(members: list[Member]) -> str:
     """`3 (3 alive, 3 voters)`: how many of each state."""
-    counts = Counter(_term(one) for one in sorted(members, key=lambda one: (one["Status"], bool(one.get("asleep")))))
+    counts = Counter(
+        _term(member) for member in sorted(members, key=lambda member: (member["Status"], bool(member.get("asleep"))))
+    )
     voters = sum(bool(member.get("voter")) for member in members)
     states = [f"{count} {word}" for word, count in counts.items()]
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
@@ -259,7 +265,7 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     for name in order:
         jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
         held = listed([job["name"] for job in jobs if name in job["machines"]])
-        losing = jobs_losing(client, name, [one["name"] for one in removed])
+        losing = jobs_losing(client, name, [member["name"] for member in removed])
         before = optional_list(client, "members")  # a removed agent may be disconnected afterwards
         try:
             removed.append(client.call("DELETE", url_path("members", name)).value)
@@ -276,18 +282,18 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
                 "If you change the cluster key before it is back, you must stop its agent"
             )
         warn_of_lost_machine(screen, removed[-1]["name"], losing)
-    warn_of_blocked_removal(screen, before, [one["name"] for one in removed])
+    warn_of_blocked_removal(screen, before, [member["name"] for member in removed])
     screen.result(removed if names[1:] else removed[0])
 
 
 def _removal_order(client: Client, given: tuple[str, ...]) -> list[str]:
     """Check several names or IDs. The agent's own machine goes last, because it forwards the other requests."""
     found: list[Member] = client.get(url_path("members"))
-    known = {key: one["Name"] for one in found for key in (one["Name"], one.get("id"))}
+    known = {key: member["Name"] for member in found for key in (member["Name"], member.get("id"))}
     if unknown := [name for name in given if name not in known]:
-        raise unknown_machine(unknown[0], [one["Name"] for one in found])
+        raise unknown_machine(unknown[0], [member["Name"] for member in found])
     names = dict.fromkeys(known[name] for name in given)
-    if all(one["Name"] in names or _state(one) == "leaving" for one in found):
+    if all(member["Name"] in names or _state(member) == "leaving" for member in found):
         raise Failure("cannot remove all machines of the cluster; leave one out", USAGE)
     own = client.get(url_path(""))["agent"]["name"]
     return sorted(names, key=lambda name: name == own)

@@ -179,19 +179,19 @@ def _wait_for_machines(client: Client, fingerprint: str) -> list[Machine]:
 
 
 def _behind(machines: list[Machine], fingerprint: str) -> list[Machine]:
-    return [one for one in machines if one["online"] and one["fingerprint"] != fingerprint]
+    return [machine for machine in machines if machine["online"] and machine["fingerprint"] != fingerprint]
 
 
 def _offline(machines: list[Machine]) -> str:
-    return _names([one for one in machines if not one["online"]])
+    return _names([machine for machine in machines if not machine["online"]])
 
 
 def _names(machines: list[Machine]) -> str:
-    return ", ".join(one["name"] for one in machines)
+    return ", ".join(machine["name"] for machine in machines)
 
 
 def _show_rotation(screen: Screen, old: str, fingerprint: str, machines: list[Machine]) -> None:
-    done = [one for one in machines if one["fingerprint"] == fingerprint]
+    done = [machine for machine in machines if machine["fingerprint"] == fingerprint]
     screen.line(f"Rotated the cluster key: {old} -> {fingerprint}. {len(done)} of {len(machines)} machines use it.")
     if done:
         place = f"{done[0]['old_keys']}/{old}.key"
@@ -199,11 +199,12 @@ def _show_rotation(screen: Screen, old: str, fingerprint: str, machines: list[Ma
     if offline := _offline(machines):
         screen.line(f"Offline machines get it when they return: {offline}.")
     screen.line("Open invitations and web UI sessions are no longer valid. API tokens stay valid.")
-    for one in done:
-        if one["problem"]:
+    for machine in done:
+        if machine["problem"]:
             screen.warning(
-                f"{one['name']}: {one['source']} still has an old key: {one['problem']}. The agent uses the new key, "
-                'also after a restart. Update it with the output of "meshcron key show --secret" there.'
+                f"{machine['name']}: {machine['source']} still has an old key: {machine['problem']}. "
+                "The agent uses the new key, also after a restart. "
+                'Update it with the output of "meshcron key show --secret" there.'
             )
 
 

@@ -72,19 +72,19 @@ def list_(client: Client, screen: Screen) -> None:
     """List the invitations. Their codes are not stored."""
     with needs_newer_leader("invitations"):
         invitations: list[Invitation] = client.get(url_path("invitations"))
-    rows = (_row(screen, one) for one in invitations)
+    rows = (_row(screen, invitation) for invitation in invitations)
     empty = 'No invitations. Create one with "meshcron invite".'
     screen.listing(invitations, ("ID", "STATE", "USES", "EXPIRES", "USED BY"), rows, empty)
 
 
-def _row(screen: Screen, one: Invitation) -> tuple[object, ...]:
-    uses = f"{len(one['used_by'])} of {one['uses']}"
+def _row(screen: Screen, invitation: Invitation) -> tuple[object, ...]:
+    uses = f"{len(invitation['used_by'])} of {invitation['uses']}"
     return (
-        one["id"],
-        one["state"].replace("_", " "),
+        invitation["id"],
+        invitation["state"].replace("_", " "),
         uses,
-        screen.time_cell(one["expires_at"]),
-        ", ".join(one["used_by"]),
+        screen.time_cell(invitation["expires_at"]),
+        ", ".join(invitation["used_by"]),
     )
 
 

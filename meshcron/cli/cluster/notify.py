@@ -118,7 +118,9 @@ def _summary_time(receiver: Receiver) -> str:
 
 def _headers(options: tuple[str, ...]) -> dict[str, str]:
     """The headers of `--header`. `@FILE` stands for the lines of a file."""
-    lines = [line for one in options for line in (_read(one[1:]).splitlines() if one.startswith("@") else [one])]
+    lines = [
+        line for option in options for line in (_read(option[1:]).splitlines() if option.startswith("@") else [option])
+    ]
     try:
         return header_lines(lines)
     except InvalidRequest as error:
@@ -158,9 +160,9 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     except ApiFailure as error:
         raise RECEIVERS.not_found(name) if error.exit_code == NOT_FOUND else error from None
     screen.result(response)
-    for one in response["agents"]:
-        outcome = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
-        screen.line(f"{one['agent']}: {outcome}")
+    for test_result in response["agents"]:
+        outcome = f"failed: {test_result['error']}" if test_result["error"] else f"ok, in {test_result['ms']} ms"
+        screen.line(f"{test_result['agent']}: {outcome}")
     if response["status"] != "ok":
         raise Failure(f"the test notification to {name} failed on at least one machine", JOB_FAILED)
 

@@ -34,7 +34,7 @@ def paused_machines(client: Client) -> dict[str, Pause]:
     """The pauses that were set with --on, by the name of the machine."""
     prefix = f"{HOST_TAG}="
     pauses: Iterable[Pause] = client.get(url_path("pause"))["tags"]
-    return {one["tag"].removeprefix(prefix): one for one in pauses if one["tag"].startswith(prefix)}
+    return {pause["tag"].removeprefix(prefix): pause for pause in pauses if pause["tag"].startswith(prefix)}
 
 
 @click.command()
@@ -79,7 +79,7 @@ def _move_pause(client: Client, screen: Screen, pauses: Mapping[str, Pause], old
     """If both names are paused, the later end applies."""
     ends = [pauses[name]["until"] for name in (old, new) if name in pauses]
     end = {"until": max(ends, key=lambda until: times.read(until) or 0)} if all(ends) else {}
-    is_drained = any(one["machine"] == old for one in client.get(url_path("pause")).get("drained", ()))
+    is_drained = any(drain["machine"] == old for drain in client.get(url_path("pause")).get("drained", ()))
     drain = {"drain": True} if is_drained else {}
     client.call("POST", url_path("pause"), body={"tag": f"{HOST_TAG}={new}", **end, **drain})
     client.call("POST", url_path("unpause"), body={"tag": f"{HOST_TAG}={old}"})
@@ -94,7 +94,7 @@ def _move_job(client: Client, screen: Screen, name: str, old: str, new: str) -> 
     if tag_and_count(host)[0] == old:
         changes["tags"] = {HOST_TAG: new + host.removeprefix(old)}
     if old in (needs := stored.value.get("needs") or ()):
-        changes["needs"] = list(dict.fromkeys(new if one == old else one for one in needs))
+        changes["needs"] = list(dict.fromkeys(new if machine == old else machine for machine in needs))
     response = client.call("PATCH", url_path("jobs", name), body=changes, headers={"If-Match": stored.headers["ETag"]})
     screen.line(f'Updated job "{name}": {old} is now {new}.')
     for text in response.value.get("warnings", ()):

@@ -47,12 +47,12 @@ def set_(client: Client, screen: Screen, name: str) -> None:
         raise Failure(f"other users can read a command line, so omit the value. Try: meshcron secret set {name}", USAGE)
     value = _value(name)
     with needs_newer_leader("secrets"):
-        before = {one["name"]: one for one in client.get(url_path("secrets"))}
+        before = {secret["name"]: secret for secret in client.get(url_path("secrets"))}
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
     users = listed(before.get(name, {}).get("jobs", ()))
     use = f"Used by: {users}" if users else f"To use it: meshcron set JOB --secret {name}"
     screen.result(stored, f'{"Updated" if name in before else "Created"} secret "{name}". {use}')
-    by_upper = {one.upper(): one for one in before}
+    by_upper = {secret_name.upper(): secret_name for secret_name in before}
     if name not in before and (close := by_upper.get(nearest(name.upper(), list(by_upper)))):
         remedy = f"meshcron secret rm {name}; meshcron secret set {close}"
         screen.note(f'The similar secret "{close}" is unchanged. If you meant that one: {remedy}')

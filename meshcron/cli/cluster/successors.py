@@ -15,7 +15,11 @@ Members = Sequence[Mapping[str, Any]]
 
 def staying(members: Members, removed: Collection[str]) -> Members:
     """The members that are not leaving. The agent may not know yet that those named in `removed` are."""
-    return [one for one in members if one["Name"] not in removed and MEMBER_STATUS.get(one["Status"]) != "leaving"]
+    return [
+        member
+        for member in members
+        if member["Name"] not in removed and MEMBER_STATUS.get(member["Status"]) != "leaving"
+    ]
 
 
 def why_no_successor(others: Members, *, if_offline: str = "") -> str:
@@ -25,14 +29,14 @@ def why_no_successor(others: Members, *, if_offline: str = "") -> str:
     """
     if not others:
         return ""
-    online = [one for one in others if MEMBER_STATUS.get(one["Status"]) == "alive"]
+    online = [member for member in others if MEMBER_STATUS.get(member["Status"]) == "alive"]
     if not online:
-        names = ", ".join(sorted(one["Name"] for one in others))
+        names = ", ".join(sorted(member["Name"] for member in others))
         return f"no other machine is online to take over. Start {names}{if_offline}"
-    candidates = [one for one in online if one.get("role") != "worker"]
+    candidates = [member for member in online if member.get("role") != "worker"]
     if not candidates:
         return "the other online machines are workers, so none can take over. Start or add a machine that may vote"
-    if all(one.get("closed_ports") for one in candidates):
+    if all(member.get("closed_ports") for member in candidates):
         remedy = f"Allow inbound {tcp_ports(candidates[0]['closed_ports'])} on {candidates[0]['Name']}"
         return f"no other machine accepts connections, so none can take over. {remedy}"
     return ""
@@ -41,7 +45,7 @@ def why_no_successor(others: Members, *, if_offline: str = "") -> str:
 def warn_of_blocked_removal(screen: Screen, members: Members, removed: Collection[str] = ()) -> None:
     """Warn if the leader is leaving, and has no successor. Any other machine leaves its duties to the leader."""
     others = staying(members, removed)
-    leader = next((one for one in members if one.get("leader")), None)
+    leader = next((member for member in members if member.get("leader")), None)
     if leader is None or leader in others:
         return
     if why := why_no_successor(others):

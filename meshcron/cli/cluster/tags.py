@@ -49,9 +49,9 @@ def tag(client: Client, screen: Screen, machine: str, args: tuple[str, ...], rem
 def find_member(client: Client, machine: str) -> Member:
     """The member with this name or node ID. Raises Failure."""
     members: list[Member] = client.get(url_path("members"))
-    member = next((one for one in members if machine in (one["Name"], one["id"])), None)
+    member = next((member for member in members if machine in (member["Name"], member["id"])), None)
     if member is None:
-        raise unknown_machine(machine, [one["Name"] for one in members])
+        raise unknown_machine(machine, [member["Name"] for member in members])
     return member
 
 

@@ -41,13 +41,13 @@ def list_(client: Client, screen: Screen) -> None:
         ("NAME", "ROLE", "MADE", "EXPIRES", "ID"),
         [
             (
-                each["name"],
-                _role(each),
-                screen.time_cell(each["created_at"]),
-                screen.time_cell(each["expires_at"]),
-                each["id"],
+                token["name"],
+                _role(token),
+                screen.time_cell(token["created_at"]),
+                screen.time_cell(token["expires_at"]),
+                token["id"],
             )
-            for each in tokens
+            for token in tokens
         ],
     )
 
@@ -121,8 +121,8 @@ def _role(token: Token) -> str:
 
 def _find(tokens: list[Token], wanted: str) -> Token | None:
     """The token with this ID or name. The number after the name of a device is needed only if several have the name."""
-    found = [each for each in tokens if wanted in {each["id"], each["name"]}]
-    devices = [each for each in tokens if each.get("device") and each["name"].rpartition(" #")[0] == wanted]
+    found = [token for token in tokens if wanted in {token["id"], token["name"]}]
+    devices = [token for token in tokens if token.get("device") and token["name"].rpartition(" #")[0] == wanted]
     if not found and len(devices) > 1:
         raise Failure(f'{len(devices)} devices are named "{wanted}"; use an ID from "meshcron token list"', USAGE)
     return next(iter(found + devices), None)

@@ -30,18 +30,19 @@ OUTSIDE_CHECK = (
 
 def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     """Compare the clocks of all machines that send heartbeats to the agent."""
-    reporting = [one for one in report.machines if one.clock_ahead_ms is not None]
-    wrong = [one for one in reporting if one.clock_error_ms]
-    offsets_ms = [one.clock_ahead_ms or 0 for one in reporting]
+    reporting = [machine for machine in report.machines if machine.clock_ahead_ms is not None]
+    wrong = [machine for machine in reporting if machine.clock_error_ms]
+    offsets_ms = [machine.clock_ahead_ms or 0 for machine in reporting]
     spread = durations.compact(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
-    voters = [one.name for one in report.machines if one.voter]
-    for one in wrong:
-        suspects = f"{voters[0]} and {one.name}" if len(voters) == 1 else one.name
-        message = wrong_clock(one.name, 1000 * one.clock_error_ms, voters)
+    voters = [machine.name for machine in report.machines if machine.voter]
+    for machine in wrong:
+        suspects = f"{voters[0]} and {machine.name}" if len(voters) == 1 else machine.name
+        message = wrong_clock(machine.name, 1000 * machine.clock_error_ms, voters)
         yield Finding("clocks", "problem", message, NTP_REMEDY.format(suspects))
     if not report.clocks_agree:
         message = (
-            f"the clocks of {listed(one.name for one in reporting)} differ by up to {spread}, and no majority agrees"
+            f"the clocks of {listed(machine.name for machine in reporting)} differ by up to {spread}, "
+            "and no majority agrees"
         )
         yield Finding("clocks", "problem", message, NTP_REMEDY.format("all machines"))
     elif len(reporting) < 2:
@@ -49,22 +50,22 @@ def check_clocks(report: Diagnosis) -> Iterator[Finding]:
         return
     elif not wrong:
         yield Finding("clocks", "ok", f"the clocks of {len(reporting)} machines differ by at most {spread}")
-    if silent := [one.name for one in report.machines if one.clock_ahead_ms is None]:
+    if silent := [machine.name for machine in report.machines if machine.clock_ahead_ms is None]:
         yield Finding("clocks", "not_checked", f"no heartbeat from {listed(silent)}")
 
 
 def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding]:
     """`installed`: the version of this command, if the agent is on the same machine."""
     names = {report.version: [report.name]}
-    for one in others(report):
-        names.setdefault(one.version, []).append(one.name)
+    for machine in others(report):
+        names.setdefault(machine.version, []).append(machine.name)
     unknown = names.pop("", [])
     if installed not in {None, report.version}:
         message = f"meshcron {installed} is installed, but the agent still runs {report.version}"
         yield Finding("versions", "warning", message, "restart the agent")
     versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
-    protocols = {one.protocol for one in report.machines if one.version}  # an older agent reports 0 for all
-    refused = [one.name for one in report.machines if one.refused]
+    protocols = {machine.protocol for machine in report.machines if machine.version}  # an older agent reports 0 for all
+    refused = [machine.name for machine in report.machines if machine.refused]
     yield from (from_text("versions", "problem", refused_warning(name)) for name in refused)
     if report.held_back:
         found = from_text("versions", "warning", report.held_back)
@@ -228,14 +229,14 @@ def _tolerated_losses(report: Diagnosis) -> int:
 
 def _no_failover(machines: Sequence[MachineReport]) -> Finding | None:
     """Warn if a second server cannot take over, because the machines that would make a majority have no vote."""
-    voters = [one.name for one in machines if one.voter]
-    servers = [one.name for one in machines if one.can_vote and not one.sometimes_offline]
+    voters = [machine.name for machine in machines if machine.voter]
+    servers = [machine.name for machine in machines if machine.can_vote and not machine.sometimes_offline]
     if len(voters) != 1 or len(servers) != 2 or voters[0] not in servers:
         return None
     (standby,) = set(servers) - set(voters)
     message = f"{voters[0]} is the only voter: if it fails, {standby} cannot take over, and only standalone jobs start"
     remedy = "add a third machine that is always on and may vote"
-    if sleeping := sorted(one.name for one in machines if one.can_vote and one.sometimes_offline):
+    if sleeping := sorted(machine.name for machine in machines if machine.can_vote and machine.sometimes_offline):
         unset = '"meshcron config unset sometimes_offline" (and when_idle, if it is set)'
         remedy += f", or let {sleeping[0]} vote: run {unset} there, and restart its agent"
     return Finding("quorum", "warning", message, remedy)
@@ -243,8 +244,10 @@ def _no_failover(machines: Sequence[MachineReport]) -> Finding | None:
 
 def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
     """Warn of voters that are sometimes offline, while another machine could have their votes."""
-    sleeping = sorted(one.name for one in machines if one.voter and one.sometimes_offline)
-    always_on = [one.name for one in machines if one.can_vote and not (one.sometimes_offline or one.closed)]
+    sleeping = sorted(machine.name for machine in machines if machine.voter and machine.sometimes_offline)
+    always_on = [
+        machine.name for machine in machines if machine.can_vote and not (machine.sometimes_offline or machine.closed)
+    ]
     if sleeping and always_on:
         message = (
             f"sometimes offline, but still voting: {listed(sleeping)}. Only standalone jobs start without a majority"
@@ -262,23 +265,28 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
     candidates = _possible_leaders(report)
-    if receivers and not failing and len(candidates) == 1 and not any(one.get("kind") == "ping" for one in receivers):
+    if (
+        receivers
+        and not failing
+        and len(candidates) == 1
+        and not any(receiver.get("kind") == "ping" for receiver in receivers)
+    ):
         message = (
             f"if {candidates[0].name} fails while no other machine is online, only an outside check can notify you"
         )
         yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
-    for one in receivers:
-        last, repair = one["last"], receiver_remedy(one["name"])
+    for receiver in receivers:
+        last, repair = receiver["last"], receiver_remedy(receiver["name"])
         if not last:
-            unused = f"{one['name']} has had no notification yet (tests do not count, nor does the event setup)"
+            unused = f"{receiver['name']} has had no notification yet (tests do not count, nor does the event setup)"
             yield Finding("receivers", "not_checked", unused)
         elif not last["error"]:
-            yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
+            yield Finding("receivers", "ok", f"{receiver['name']} accepted its last notification")
         elif not failing:  # a non-replica has no warnings about receivers
-            yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", repair)
-        for warning in one.get("warnings", ()):
+            yield Finding("receivers", "problem", f"notifications to {receiver['name']} fail: {last['error']}", repair)
+        for warning in receiver.get("warnings", ()):
             problem, _, remedy = warning.partition(". Try: ")
-            yield Finding("receivers", "warning", f"{one['name']}: {problem}", remedy or "meshcron members")
+            yield Finding("receivers", "warning", f"{receiver['name']}: {problem}", remedy or "meshcron members")
 
 
 def check_backup(client: Client, now_us: int) -> Iterator[Finding]:

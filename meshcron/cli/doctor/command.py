@@ -49,7 +49,7 @@ def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -
     with progress("checking"):
         findings = examination.run()
     show(screen, findings)
-    ctx.exit(JOB_FAILED if any(one.status == "problem" for one in findings) else examination.incomplete)
+    ctx.exit(JOB_FAILED if any(finding.status == "problem" for finding in findings) else examination.incomplete)
 
 
 class Examination:
@@ -72,8 +72,8 @@ class Examination:
         """At least one finding for each check."""
         findings = [*self._agent(), *self._machine(), *self._network()]
         findings += self._ledger()
-        findings += self._cluster(has_other_problem=any(one.status == "problem" for one in findings))
-        done = {one.check for one in findings}
+        findings += self._cluster(has_other_problem=any(finding.status == "problem" for finding in findings))
+        done = {finding.check for finding in findings}
         why = "needs a report from the agent" if self._report is None else "works only on the agent's own machine"
         return findings + [Finding(check, "not_checked", why) for check in CHECKS if check not in done]
 
@@ -152,7 +152,7 @@ class Examination:
         if report := self._report:
             return report.join, report.mdns_interfaces if report.mdns else None
         if settings := self._settings:
-            join = tuple((one.host, one.port) for one in settings.join)
+            join = tuple((address.host, address.port) for address in settings.join)
             return join, None if settings.no_mdns else settings.mdns_interface
         return (), None
 

@@ -32,11 +32,11 @@ def check_containers(client: Client, jobs: Sequence[Job]) -> Iterator[Finding]:
 def _merged(found: Sequence[Mapping[str, str]]) -> Iterator[Finding]:
     """One finding for all jobs whose advice differs only in the job's name, as when their container is stopped."""
     alike: dict[tuple[str, str, str], list[Mapping[str, str]]] = {}
-    for one in found:
-        before, _, after = one["text"].partition(f'"{one["job"]}"')
-        remedy = one["remedy"].replace(f"meshcron set {shlex.quote(one['job'])} ", "meshcron set JOB ")
-        alike.setdefault((before, after, remedy), []).append(one)
+    for advice in found:
+        before, _, after = advice["text"].partition(f'"{advice["job"]}"')
+        remedy = advice["remedy"].replace(f"meshcron set {shlex.quote(advice['job'])} ", "meshcron set JOB ")
+        alike.setdefault((before, after, remedy), []).append(advice)
     for (before, after, remedy), theirs in alike.items():
-        names = listed(f'"{one["job"]}"' for one in theirs)
+        names = listed(f'"{advice["job"]}"' for advice in theirs)
         level = cast("Status", theirs[0]["level"])
         yield Finding("jobs", level, before + names + after, remedy if theirs[1:] else theirs[0]["remedy"])

@@ -56,9 +56,9 @@ def from_text(check: str, status: Status, text: str, remedy: str = "") -> Findin
 
 def show(screen: Screen, findings: Sequence[Finding]) -> None:
     """Print the findings in the order of CHECKS, then a summary."""
-    ordered = sorted(findings, key=lambda one: CHECKS.index(one.check))
-    counts = {status: sum(one.status == status for one in ordered) for status in COLORS}
-    value = {"findings": [one._asdict() for one in ordered], "counts": counts}
+    ordered = sorted(findings, key=lambda finding: CHECKS.index(finding.check))
+    counts = {status: sum(finding.status == status for finding in ordered) for status in COLORS}
+    value = {"findings": [finding._asdict() for finding in ordered], "counts": counts}
     screen.result(value, lambda: _print(ordered, counts))
 
 
@@ -66,11 +66,13 @@ def _print(findings: Sequence[Finding], counts: Mapping[Status, int]) -> None:
     status_width, check_width = max(map(len, COLORS)), max(map(len, CHECKS))
     indent = GAP.join((" " * status_width, " " * check_width, ""))
     room = max(terminal_width() - len(indent), READABLE_WIDTH) if terminal_width() else sys.maxsize
-    for one in findings:
-        status = click.style(one.status.replace("_", " ").ljust(status_width), fg=COLORS[one.status])
-        lines = wrap(clean(one.message), room)
-        if one.remedy:
-            lines += wrap(clean(f"{'Fix' if one.status in {'warning', 'problem'} else 'Try'}: {one.remedy}"), room)
-        click.echo(GAP.join((status, one.check.ljust(check_width), f"\n{indent}".join(lines))))
+    for finding in findings:
+        status = click.style(finding.status.replace("_", " ").ljust(status_width), fg=COLORS[finding.status])
+        lines = wrap(clean(finding.message), room)
+        if finding.remedy:
+            lines += wrap(
+                clean(f"{'Fix' if finding.status in {'warning', 'problem'} else 'Try'}: {finding.remedy}"), room
+            )
+        click.echo(GAP.join((status, finding.check.ljust(check_width), f"\n{indent}".join(lines))))
     problems, warnings = counted(counts["problem"], "problem"), counted(counts["warning"], "warning")
     click.echo(f"\n{problems}, {warnings}, {counts['not_checked']} not checked")

@@ -34,14 +34,14 @@ def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
     yield from from_warnings(report, "jobs", "warning", "meshcron calendar set NAME FILE")
     members: list[Member] = client.get(url_path("members"), wait_for_leader=False)
     jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "false"}, wait_for_leader=False)
-    known = {one["Name"] for one in members}
+    known = {member["Name"] for member in members}
     unknown = list(_unknown_names(jobs, set(paused_machines(client)), known))
     yield from unknown
     stranded = [
         job["name"]
         for job in client.get(url_path("jobs"), {"no_agent": "true", "disabled": "false"}, wait_for_leader=False)
         if not named_machines(job["tags"], ()) - known  # those are reported above
-        and not any(_sleeps(one) and _is_target(job, one) for one in members)
+        and not any(_sleeps(member) and _is_target(job, member) for member in members)
     ]
     if stranded:
         message = f"no online machine has the tags of {counted(len(stranded), 'job')}: {listed(stranded)}"
@@ -78,14 +78,14 @@ def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> It
 
 def _refused_users(report: Diagnosis, jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """One finding for each machine and user, if the machine's agent will not run jobs as that user."""
-    protocols = {one.name: one.protocol for one in report.machines}
+    protocols = {machine.name: machine.protocol for machine in report.machines}
     names: dict[tuple[str, str, str], list[str]] = {}
-    for job in (one for one in jobs if one.get("run_as_user") and not one.get("container")):
-        targets = [one for one in members if _is_target(job, one)]
+    for job in (job for job in jobs if job.get("run_as_user") and not job.get("container")):
+        targets = [member for member in members if _is_target(job, member)]
         refusing = {
-            one["Name"]: remedy
-            for one in targets
-            if (remedy := _to_allow(job["run_as_user"], one, protocols.get(one["Name"], 0)))
+            member["Name"]: remedy
+            for member in targets
+            if (remedy := _to_allow(job["run_as_user"], member, protocols.get(member["Name"], 0)))
         }
         if len(refusing) == len(targets) or not job.get("on_parent"):  # otherwise its parent's machine may allow it
             for machine, remedy in refusing.items():
@@ -124,18 +124,18 @@ def _advice(client: Client) -> Iterator[Finding]:
     except Failure as failure:  # as from an older agent
         yield Finding("jobs", "not_checked", f"cannot check the jobs for likely mistakes: {failure}")
         return
-    deadlines = [one for one in found if one["field"] == "schedule"]
+    deadlines = [advice for advice in found if advice["field"] == "schedule"]
     alike: dict[str, list[Job]] = {}
-    for one in found:
-        if one["field"] != "schedule" and one["field"] not in SKIPPED_ADVICE:
-            alike.setdefault(one["text"].replace(f'"{one["job"]}"', ""), []).append(one)
+    for advice in found:
+        if advice["field"] != "schedule" and advice["field"] not in SKIPPED_ADVICE:
+            alike.setdefault(advice["text"].replace(f'"{advice["job"]}"', ""), []).append(advice)
     for group in alike.values():
         yield from map(_advised, group[:NAMES_SHOWN])
-        if rest := [one["job"] for one in group[NAMES_SHOWN:]]:
+        if rest := [advice["job"] for advice in group[NAMES_SHOWN:]]:
             message = f"the same applies to {counted(len(rest), 'more job')}: {listed(rest)}"
             yield Finding("jobs", group[0]["level"], message, "correct them in the same way")
     yield from map(_advised, deadlines[:NAMES_SHOWN])
-    if rest := [one["job"] for one in deadlines[NAMES_SHOWN:]]:
+    if rest := [advice["job"] for advice in deadlines[NAMES_SHOWN:]]:
         message = f"the start deadline is also too short for {listed(rest)}"
         yield Finding("jobs", "warning", message, "meshcron set JOB --start-deadline TIME")
 
@@ -152,12 +152,16 @@ def _advised(advice: Job) -> Finding:
 def _woken_voters(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """One finding for each voter that a job wakes."""
     found: dict[str, Finding] = {}
-    for job in (one for one in jobs if one.get("wake")):
+    for job in (job for job in jobs if job.get("wake")):
         machines = [
             wake_warning.Machine(
-                one["Name"], _is_target(job, one), one["voter"], one.get("role") != "worker", _sleeps(one)
+                member["Name"],
+                _is_target(job, member),
+                member["voter"],
+                member.get("role") != "worker",
+                _sleeps(member),
             )
-            for one in members
+            for member in members
         ]
         for name, remedy in wake_warning.woken_voters(job.get("needs") or (), machines).items():
             found.setdefault(name, Finding("jobs", "warning", wake_warning.message(job["name"], name), remedy))
@@ -171,7 +175,7 @@ def _unreported(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Find
         for note in job.get("standalone_state", {}).get("notes", ()):
             if note["kind"] == "no_report":
                 names.setdefault(note["machine"], []).append(job["name"])
-    away = {one["Name"] for one in members if _sleeps(one) and MEMBER_STATUS.get(one["Status"]) != "alive"}
+    away = {member["Name"] for member in members if _sleeps(member) and MEMBER_STATUS.get(member["Status"]) != "alive"}
     for machine in sorted(names.keys() - away):
         theirs = names[machine]
         message = f"{NO_REPORT}{machine} about {counted(len(theirs), 'standalone job')}: {listed(theirs)}"
@@ -182,12 +186,14 @@ def _unreported(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Find
 
 def _standalone_advice(report: Diagnosis, jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """Name the jobs of other machines that stop with the only voter, although they could be standalone."""
-    others = [one for one in members if not one["voter"]]
+    others = [member for member in members if not member["voter"]]
     if report.on_etcd or len(members) - len(others) != 1:
         return
-    if any(one.protocol < Change.STANDALONE for one in report.machines):
+    if any(machine.protocol < Change.STANDALONE for machine in report.machines):
         return
-    names = [job["name"] for job in jobs if _could_be_standalone(job) and any(_is_target(job, one) for one in others)]
+    names = [
+        job["name"] for job in jobs if _could_be_standalone(job) and any(_is_target(job, member) for member in others)
+    ]
     if names:
         message = f"{counted(len(names), 'job')} could also start while the only voter is offline: {listed(names)}"
         yield Finding("jobs", "ok", message, "meshcron set JOB --standalone")

@@ -57,9 +57,9 @@ def check_stopped_agent(settings: Config | None, data_dir: Path, *, is_service: 
     for warning in absent_addresses(settings).values() if settings else ():
         yield from_text("configuration", "warning", f"the agent will be {warning}")
     conflicts = list(port_conflicts(settings)) if settings else []
-    for one in conflicts:
-        remedy = f"free the port or change {one.key} in the configuration, then: {start}"
-        yield Finding("agent", "problem", f"the agent is not running, and cannot start: {one.why}", remedy)
+    for conflict in conflicts:
+        remedy = f"free the port or change {conflict.key} in the configuration, then: {start}"
+        yield Finding("agent", "problem", f"the agent is not running, and cannot start: {conflict.why}", remedy)
     if conflicts:
         return
     if not is_service:
@@ -114,7 +114,7 @@ def check_disk(data_dir: Path) -> Finding:
 
 def check_shutdown_order() -> Iterator[Finding]:
     """Offer a drop-in for the disks that a shutdown may unmount under a job. It is no warning: no job may use them."""
-    points = [one for one in nofail_mounts() if one not in BOOT_PARTITIONS] if service.has_systemd() else []
+    points = [point for point in nofail_mounts() if point not in BOOT_PARTITIONS] if service.has_systemd() else []
     try:
         units = {point: unit for point in points if (unit := service.early_unmount(point))}
     except Failure as failure:

@@ -156,10 +156,10 @@ def _warn_of_mistakes(screen: Screen, known: Mapping[str, FileJob], changes: Seq
     """Print the advice of the agent, with file and line. For unchanged jobs, only that on unmatched tags."""
     for change in changes:
         from_older_agent = [{"field": "", "text": text, "remedy": ""} for text in change.get("warnings", ())]
-        for one in change.get("advice", from_older_agent):
-            if change["action"] != "same" or one["field"] == "tags":
-                show = screen.hint if one.get("level") == "hint" else screen.warning
-                show(f"{known[change['name']].place(one['field'])}: {change['name']}: {saved.advice_text(one)}")
+        for advice in change.get("advice", from_older_agent):
+            if change["action"] != "same" or advice["field"] == "tags":
+                show = screen.hint if advice.get("level") == "hint" else screen.warning
+                show(f"{known[change['name']].place(advice['field'])}: {change['name']}: {saved.advice_text(advice)}")
 
 
 def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJob]) -> None:
@@ -220,8 +220,10 @@ def parents_first(bodies: Mapping[str, Job]) -> list[str]:
 
 def parent_names(body: Job) -> set[str]:
     """The parents that a body names, in either dialect."""
-    several, one = body.get("parent_jobs"), body.get("parent_job")
-    return {name for name in [*(several if isinstance(several, list) else []), one] if name and isinstance(name, str)}
+    several, single = body.get("parent_jobs"), body.get("parent_job")
+    return {
+        name for name in [*(several if isinstance(several, list) else []), single] if name and isinstance(name, str)
+    }
 
 
 def _size(job: FileJob) -> int:
@@ -338,8 +340,8 @@ def _prunable(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]
 
 def _not_from_files(client: Client, known: Mapping[str, FileJob], source: str) -> list[str]:
     """The jobs that were added or imported, and are in no file. An export has them, so users expect them to go."""
-    others = [one for one in ("", *IMPORT_SOURCES) if one != source]
-    names = {job["name"] for one in others for job in client.get(url_path("export"), {"source": one})}
+    others = [other_source for other_source in ("", *IMPORT_SOURCES) if other_source != source]
+    names = {job["name"] for other_source in others for job in client.get(url_path("export"), {"source": other_source})}
     return sorted(names - known.keys())
 
 

@@ -33,7 +33,7 @@ def changes(
     A revert also undoes the later edits of the job, so it shows the difference from today, and asks. Only admins can
     see old values and revert.
     """
-    if revert and not (given and all(one.isascii() and one.isdigit() for one in given)):
+    if revert and not (given and all(argument.isascii() and argument.isdigit() for argument in given)):
         raise click.UsageError('--revert takes only the IDs of changes, without a name; "meshcron changes" lists them')
     if not revert and (len(given) > 1 or dry_run or yes):
         raise click.UsageError("specify at most one job, or --revert with the IDs of changes")
@@ -52,26 +52,28 @@ def changes(
 
 
 def _list(screen: Screen, found: Sequence[dict[str, Any]]) -> None:
-    for one in found:
-        detail = f" ({one['detail']})" if one["detail"] else ""
-        screen.line(f"{one['id']}  {screen.when(one['at'])}  {one['who']} {one['action']}d {one['name']}{detail}")
-        if one["values"]:
-            show_fields(screen, one["values"], in_full=True)
-        elif one["fields"]:
-            screen.line(f"  {', '.join(one['fields'])}")
+    for change in found:
+        detail = f" ({change['detail']})" if change["detail"] else ""
+        screen.line(
+            f"{change['id']}  {screen.when(change['at'])}  {change['who']} {change['action']}d {change['name']}{detail}"
+        )
+        if change["values"]:
+            show_fields(screen, change["values"], in_full=True)
+        elif change["fields"]:
+            screen.line(f"  {', '.join(change['fields'])}")
 
 
 def _revert(client: Client, screen: Screen, ids: Sequence[str], *, dry_run: bool, yes: bool) -> None:
     previews = _previews(client, ids)
-    plan = [one.value for one in previews.values()]
+    plan = [preview.value for preview in previews.values()]
     if not screen.as_json:
         show(screen, plan, in_full=True)
-    for text in dict.fromkeys(text for one in plan for text in one["warnings"]):
-        names = listed(one["name"] for one in plan if text in one["warnings"])
+    for text in dict.fromkeys(text for change in plan for text in change["warnings"]):
+        names = listed(change["name"] for change in plan if text in change["warnings"])
         screen.warning(f"{names}: {text}" if len(plan) > 1 else text)
-    if any(one["action"] == "create" for one in plan):
+    if any(change["action"] == "create" for change in plan):
         screen.hint("A deleted job is restored as disabled. Its history, job tokens and ping URL are gone.")
-    pending = {id_: one for id_, one in previews.items() if one.value["action"] != "same"}
+    pending = {id_: preview for id_, preview in previews.items() if preview.value["action"] != "same"}
     if dry_run or not pending:
         screen.result(plan)
         why = f"Without --dry-run: {summary(plan)}" if pending else "The current definition is the same."
@@ -88,7 +90,9 @@ def _revert(client: Client, screen: Screen, ids: Sequence[str], *, dry_run: bool
 def _previews(client: Client, ids: Sequence[str]) -> dict[str, ApiResponse]:
     """Check every change before any is reverted. Raises Failure."""
     previews, id_of = dict[str, ApiResponse](), dict[str, str]()
-    for id_ in sorted(set(ids), key=lambda one: (len(one), one), reverse=True):  # parents were deleted last
+    for id_ in sorted(
+        set(ids), key=lambda change_id: (len(change_id), change_id), reverse=True
+    ):  # parents were deleted last
         try:
             previews[id_] = client.call("POST", url_path("changes", id_, "revert"), body={"dry_run": True})
         except ApiFailure as error:

@@ -125,7 +125,7 @@ def on_this_machine(
     if file:
         if _user_of(real) is None or not Path(real).exists():
             found = [replace(machine, place=file, text=_text(file), user=getpass.getuser())]
-        return [replace(one, user="" if system else user or one.user) for one in found]
+        return [replace(crontab, user="" if system else user or crontab.user) for crontab in found]
     if system:
         return found
     place = shlex.join(["crontab", "-l", *(["-u", user] if user and user != getpass.getuser() else [])])
@@ -138,7 +138,9 @@ def taken_over(agent: str, zone: str = "") -> list[Crontab]:
     files = [Path(CRONTAB_FILE), *(file for directory in directories for file in sorted(directory.glob("*")))]
     marker = re.compile(rb"(?m)^(\xef\xbb\xbf)?" + re.escape(TAKEN_OVER.encode()))
     marked = [file for file in files if file.is_file() and marker.search(file.read_bytes())]
-    return [one for file in marked for one in on_this_machine(str(file), None, system=False, agent=agent, zone=zone)]
+    return [
+        crontab for file in marked for crontab in on_this_machine(str(file), None, system=False, agent=agent, zone=zone)
+    ]
 
 
 def without_packaged(found: list[Crontab]) -> list[Crontab]:
@@ -147,11 +149,14 @@ def without_packaged(found: list[Crontab]) -> list[Crontab]:
     /etc/crontab belongs to a package too, but administrators add their own lines to it.
     """
     kept = []
-    for one in found:
-        if one.place.startswith(f"{CRON_D}/") and (package := _package_of(one.place)):
-            warn(f"{one.place} is skipped: it belongs to the package {package}. To import it anyway, specify the file")
+    for crontab in found:
+        if crontab.place.startswith(f"{CRON_D}/") and (package := _package_of(crontab.place)):
+            warn(
+                f"{crontab.place} is skipped: it belongs to the package {package}. "
+                "To import it anyway, specify the file"
+            )
         else:
-            kept.append(one)
+            kept.append(crontab)
     return kept
 
 
@@ -164,17 +169,17 @@ def _package_of(file: str) -> str:
     return ""
 
 
-def with_examples(one: Crontab) -> Crontab:
+def with_examples(crontab: Crontab) -> Crontab:
     """Mark the examples in a system crontab of this machine."""
-    lines = () if one.user else read(one.text, system=True, dialect=cast(Dialect, one.cron))
+    lines = () if crontab.user else read(crontab.text, system=True, dialect=cast(Dialect, crontab.cron))
     return replace(
-        one, examples=frozenset(line.number for line in lines if line.kind == "off" and not is_user(line.user))
+        crontab, examples=frozenset(line.number for line in lines if line.kind == "off" and not is_user(line.user))
     )
 
 
-def is_read_by_cron(one: Crontab) -> bool:
+def is_read_by_cron(crontab: Crontab) -> bool:
     """Whether cron itself reads this place. Any other file is a copy."""
-    return one.place.startswith(LISTED) or _user_of(one.place) is not None
+    return crontab.place.startswith(LISTED) or _user_of(crontab.place) is not None
 
 
 def _user_of(place: str) -> str | None:
@@ -219,15 +224,15 @@ def _decoded(place: str, data: bytes) -> str:
     return data.decode(errors="surrogateescape")
 
 
-def write_back(one: Crontab, text: str) -> None:
+def write_back(crontab: Crontab, text: str) -> None:
     """Atomically replace a crontab, and keep its owner, mode and SELinux label. Raises Failure."""
-    if _text(one.place) != one.text:
-        raise Failure(f"{one.place}: the crontab was modified in the meantime. Run the command again", JOB_FAILED)
+    if _text(crontab.place) != crontab.text:
+        raise Failure(f"{crontab.place}: the crontab was modified in the meantime. Run the command again", JOB_FAILED)
     data = text.encode(errors="surrogateescape")
-    if one.place.startswith(LISTED):
-        _crontab(["crontab", *shlex.split(one.place.removeprefix(LISTED)), "-"], data, JOB_FAILED)
+    if crontab.place.startswith(LISTED):
+        _crontab(["crontab", *shlex.split(crontab.place.removeprefix(LISTED)), "-"], data, JOB_FAILED)
         return
-    path = Path(one.place).resolve()
+    path = Path(crontab.place).resolve()
     temporary = path.with_name(f".{path.name}.meshcron")  # cron reads no file with a dot
     try:
         with replacing(path, temporary, durable=False) as stream:
@@ -271,7 +276,7 @@ def on_all_machines(client: Client) -> list[Crontab]:
             break
         time.sleep(RETRY_SECONDS)
     found: list[Crontab] = []
-    for execution in sorted(run.value, key=lambda each: each["node_name"]):
+    for execution in sorted(run.value, key=lambda execution: execution["node_name"]):
         agent = execution["node_name"]
         if execution["status"] != "success":
             warn(f"{agent} is skipped: {execution['status']}: {execution['reason']}")
@@ -314,7 +319,7 @@ def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[C
             ignored = _why_ignored(cron, user, owner, int(mode, 8), links, unknown_user)
             found.append(replace(machine, place=place, text=_decoded(place, data), user=user, ignored=ignored))
     environment = _environment(contents, cron, agent)
-    return replace(machine, environment=environment), [replace(one, environment=environment) for one in found]
+    return replace(machine, environment=environment), [replace(crontab, environment=environment) for crontab in found]
 
 
 def _environment(contents: dict[str, bytes], cron: str, agent: str) -> dict[str, str]:

@@ -126,14 +126,14 @@ def crontab(
     else:
         found = on_this_machine(file, user, system=system, agent=name, zone=tz or "", dialect=dialect or "")
     if agent:  # a copy of a crontab may come from a machine with other variables
-        found = [one if is_read_by_cron(one) else replace(one, environment=None) for one in found]
+        found = [crontab if is_read_by_cron(crontab) else replace(crontab, environment=None) for crontab in found]
     elif not all_agents:
         found = list(map(with_examples, found))
     if give_back:
         give_back_lines(client, screen, found, dry_run=dry_run, yes=yes)
     else:
         found = without_packaged(found) if system and not file else found
-        found = [replace(one, standalone=standalone) for one in found]
+        found = [replace(crontab, standalone=standalone) for crontab in found]
         _import_crontabs(
             client, screen, found, file, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents
         )
@@ -153,7 +153,10 @@ def _import_crontabs(
     """Show the plan, then add the jobs or take them over."""
     plans, recommends_standalone = _import(client, found, dry_run=True, take_over=take_over)
     screen.result(
-        [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)],
+        [
+            {"file": crontab.place, "agent": crontab.agent, "lines": plan}
+            for crontab, plan in zip(found, plans, strict=True)
+        ],
         lambda: _show(screen, found, plans),
     )
     if any(line["job"] and "umask" not in line["job"] for plan in plans for line in plan):
@@ -173,7 +176,7 @@ def _import_crontabs(
         )
     plans, _ = _import(client, found, dry_run=False, take_over=take_over)
     if take_over:
-        count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
+        count = sum(_take_over(client, crontab, plan) for crontab, plan in zip(found, plans, strict=True))
         screen.note(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
     else:
         how = "the same command with --take-over"
@@ -191,29 +194,32 @@ def _import(
     none gets a job in `used`."""
     recommends_standalone = False
     plans: list[list[dict[str, Any]]] = []
-    for one in found:
-        body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron", "ignored", "environment")}
+    for crontab in found:
+        body = {key: getattr(crontab, key) for key in ("user", "agent", "timezone", "cron", "ignored", "environment")}
         taken = [*used, *(line["job"]["name"] for plan in plans for line in plan if line["job"])]
-        body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
-        body |= {"standalone": True} if one.standalone else {}
-        with sending(one.place):
+        body |= {"crontab": crontab.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
+        body |= {"standalone": True} if crontab.standalone else {}
+        with sending(crontab.place):
             response = client.call(
                 "POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None
             )
-        if one.standalone and "recommends_standalone" not in response.value:  # it has ignored the option
+        if crontab.standalone and "recommends_standalone" not in response.value:  # it has ignored the option
             raise Failure("the leader has an older version without standalone jobs. Upgrade all machines", USAGE)
         recommends_standalone |= response.value.get("recommends_standalone", False)
-        plans.append([line for line in response.value["lines"] if line["line"] not in one.examples])
+        plans.append([line for line in response.value["lines"] if line["line"] not in crontab.examples])
     return plans, recommends_standalone
 
 
 def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dict[str, Any]]]) -> None:
-    for one, plan in zip(found, plans, strict=True):
+    for crontab, plan in zip(found, plans, strict=True):
         listed = [line for line in plan if line["kind"] in KINDS]
-        about = f"{one.user or 'system'}, {one.timezone}, {one.cron} dialect{', standalone' * one.standalone}"
-        screen.line(f"{one.place} on {one.agent} ({about}):" + ("" if listed else " no jobs"))
+        about = (
+            f"{crontab.user or 'system'}, {crontab.timezone}, "
+            f"{crontab.cron} dialect{', standalone' * crontab.standalone}"
+        )
+        screen.line(f"{crontab.place} on {crontab.agent} ({about}):" + ("" if listed else " no jobs"))
         if listed:
-            screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(one, line) for line in listed])
+            screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(crontab, line) for line in listed])
         message: dict[str, list[str]] = {}
         for line in listed:
             for remark in line["remarks"]:
@@ -227,32 +233,34 @@ def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dic
         click.echo("\n  ".join(["Unlike under cron:", *UNLIKE_CRON]))
 
 
-def _row(one: Crontab, line: dict[str, Any]) -> tuple[object, ...]:
+def _row(crontab: Crontab, line: dict[str, Any]) -> tuple[object, ...]:
     job = line["job"]
     when = line["words"] or job.get("schedule", "")
-    command = job.get("command") or one.text.split("\n")[line["line"] - 1].strip()
+    command = job.get("command") or crontab.text.split("\n")[line["line"] - 1].strip()
     return line["line"], KINDS[line["kind"]], job.get("name", ""), when, command[:60].encode(errors="replace").decode()
 
 
-def _take_over(client: Client, one: Crontab, plan: Iterable[dict[str, Any]]) -> int:
+def _take_over(client: Client, crontab: Crontab, plan: Iterable[dict[str, Any]]) -> int:
     """Comment the lines out first, so that no job runs twice; then enable the jobs. Returns how many. After an error,
     cron gets back the lines whose jobs are not enabled."""
     taken = {line["line"]: line["job"]["name"] for line in plan if line["kind"] in {"job", "same"}}
     if not taken:
         return 0
-    changed = replace(one, text=_commented(one.text, taken))
-    write_back(one, changed.text)
+    changed = replace(crontab, text=_commented(crontab.text, taken))
+    write_back(crontab, changed.text)
     enabled: list[int] = []
     for number, name in taken.items():
         try:
             client.call("PATCH", url_path("jobs", name), body={"disabled": False})
         except BaseException:
-            write_back(changed, _commented(one.text, enabled))
-            warn(f"cron keeps line {number} of {one.place} and the rest; {name} may run in both. Repeat the command")
+            write_back(changed, _commented(crontab.text, enabled))
+            warn(
+                f"cron keeps line {number} of {crontab.place} and the rest; {name} may run in both. Repeat the command"
+            )
             raise
         enabled.append(number)
-    if not is_read_by_cron(one):
-        warn(f"cron does not read {one.place}. If it is a copy, remove the lines from the real crontab, too")
+    if not is_read_by_cron(crontab):
+        warn(f"cron does not read {crontab.place}. If it is a copy, remove the lines from the real crontab, too")
     return len(taken)
 
 
@@ -274,17 +282,17 @@ def _uncommented(text: str) -> str:
     return mark + "\n".join(line.removeprefix(TAKEN_OVER) for line in lines)
 
 
-def uncomment_lines(one: Crontab) -> None:
+def uncomment_lines(crontab: Crontab) -> None:
     """Return the lines of a crontab to cron, without disabling their jobs. Raises Failure."""
-    write_back(one, _uncommented(one.text))
+    write_back(crontab, _uncommented(crontab.text))
 
 
 def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *, dry_run: bool, yes: bool) -> None:
     """Show the lines that were taken over, then return them to cron."""
-    found = [one for one in found if _taken_lines(one)]
-    restored = [replace(one, text=_uncommented(one.text)) for one in found]
-    jobs = _jobs_of(client, restored, [_taken_lines(one) for one in found])
-    rows = [(one.place, *line) for one, lines in zip(found, jobs, strict=True) for line in lines.items()]
+    found = [crontab for crontab in found if _taken_lines(crontab)]
+    restored = [replace(crontab, text=_uncommented(crontab.text)) for crontab in found]
+    jobs = _jobs_of(client, restored, [_taken_lines(crontab) for crontab in found])
+    rows = [(crontab.place, *line) for crontab, lines in zip(found, jobs, strict=True) for line in lines.items()]
     value = [{"file": place, "line": number, "job": name} for place, number, name in rows]
     empty = "No line was taken over here. For other crontabs, use --user NAME or --system"
     screen.listing(value, ("FILE", "LINE", "JOB"), rows, empty)
@@ -295,9 +303,9 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
         return
     if not yes:
         ask("Restore these lines in the crontab, and disable their jobs?")
-    for one, new, lines in zip(found, restored, jobs, strict=True):
-        _restore(client, one, new.text, filter(None, lines.values()))
-    copies = [one.place for one in found if not is_read_by_cron(one)]
+    for crontab, new, lines in zip(found, restored, jobs, strict=True):
+        _restore(client, crontab, new.text, filter(None, lines.values()))
+    copies = [crontab.place for crontab in found if not is_read_by_cron(crontab)]
     for place in copies:
         warn(f"cron does not read {place}. If it is a copy, restore the lines in the real crontab, too")
     outcome = "restored in the file, and disabled in meshcron" if copies else "cron runs them again"
@@ -363,11 +371,11 @@ def _without_machine(client: Client) -> list[dict[str, Any]]:
     return [job for job in stranded if named_machines(job["tags"], ()) - known]
 
 
-def _taken_lines(one: Crontab) -> list[int]:
-    return [number for number, line in enumerate(_split(one.text)[1], 1) if line.startswith(TAKEN_OVER)]
+def _taken_lines(crontab: Crontab) -> list[int]:
+    return [number for number, line in enumerate(_split(crontab.text)[1], 1) if line.startswith(TAKEN_OVER)]
 
 
-def _restore(client: Client, one: Crontab, text: str, names: Iterable[str]) -> None:
+def _restore(client: Client, crontab: Crontab, text: str, names: Iterable[str]) -> None:
     """Disable the jobs first, so that none runs twice; then write the crontab. After an error, enable them again."""
     disabled: list[str] = []
     try:
@@ -375,7 +383,7 @@ def _restore(client: Client, one: Crontab, text: str, names: Iterable[str]) -> N
             if not client.get(url_path("jobs", name))["disabled"]:
                 disabled.append(name)
                 client.call("PATCH", url_path("jobs", name), body={"disabled": True})
-        write_back(one, text)
+        write_back(crontab, text)
     except BaseException:
         try:
             for name in disabled:

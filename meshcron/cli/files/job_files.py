@@ -68,7 +68,7 @@ def _files(path: str) -> Iterator[tuple[str, bytes]]:
     given = Path(path)
     found = [path]
     if path != STDIN and given.is_dir():
-        found = [str(each) for each in sorted(given.rglob("*")) if _is_job_file(each, given)]
+        found = [str(file) for file in sorted(given.rglob("*")) if _is_job_file(file, given)]
     elif sys.platform == "win32" and "*" in given.name:  # no shell has expanded it
         found = sorted(str(file) for file in given.parent.glob(given.name.replace("**", "*")) if file.is_file())
         if not found:

@@ -30,14 +30,14 @@ class Setup:
     """The running containers, with Ofelia's own among them."""
 
     def __init__(self, containers: Sequence[Container]) -> None:
-        self.containers = {one.name: one for one in containers}
-        self.jobs = [job for one in containers for job in labelled_jobs(one.name, one.labels)]
-        claimed = [one for one in containers if _is_scheduler(one)]
-        self.schedulers = [one for one in claimed if _has_socket(one)] or claimed
+        self.containers = {container.name: container for container in containers}
+        self.jobs = [job for container in containers for job in labelled_jobs(container.name, container.labels)]
+        claimed = [container for container in containers if _is_scheduler(container)]
+        self.schedulers = [container for container in claimed if _has_socket(container)] or claimed
         """Ofelia's own containers. None has the socket if Ofelia uses a proxy."""
-        self._forks = [one for one in self.schedulers if _is_fork(one)]
+        self._forks = [scheduler for scheduler in self.schedulers if _is_fork(scheduler)]
         self._only_forks = bool(self._forks) and self._forks == self.schedulers
-        self._has_original = any(ORIGINAL in one.image for one in self.schedulers)
+        self._has_original = any(ORIGINAL in scheduler.image for scheduler in self.schedulers)
         self._has_fork = bool(self._forks) or (not self._has_original and any(map(_needs_fork, self.jobs)))
         self._namesakes: dict[tuple[str, str], list[str]] = defaultdict(list)
         for job in self.jobs:
@@ -51,10 +51,10 @@ class Setup:
 
     def timezone(self) -> str:
         """The time zone of the schedules; "" = UTC. Raises ValueError with the reason why it is unknown."""
-        for one in self.schedulers:
-            if not one.timezone and any(source.startswith(ZONE_FILES) for source in one.mounts):
-                raise ValueError(f"the container {one.name} takes it from a mounted file")
-        zones = {one.timezone.removeprefix(":") for one in self.schedulers}
+        for scheduler in self.schedulers:
+            if not scheduler.timezone and any(source.startswith(ZONE_FILES) for source in scheduler.mounts):
+                raise ValueError(f"the container {scheduler.name} takes it from a mounted file")
+        zones = {scheduler.timezone.removeprefix(":") for scheduler in self.schedulers}
         if len({zone or "UTC" for zone in zones}) > 1:
             raise ValueError("its containers have different values of TZ")
         if (zone := max(zones, default="")) and not is_schedule(f"TZ={zone} @daily"):
@@ -63,8 +63,10 @@ class Setup:
 
     def settings(self) -> list[str]:
         """The labels that configure Ofelia itself, such as its alerts. Their values may be secrets."""
-        labels = {label for one in self.schedulers for label in one.labels if label.startswith("ofelia.")}
-        return sorted(one for one in labels - {"ofelia.enabled", "ofelia.service"} if not one.startswith("ofelia.job-"))
+        labels = {label for scheduler in self.schedulers for label in scheduler.labels if label.startswith("ofelia.")}
+        return sorted(
+            label for label in labels - {"ofelia.enabled", "ofelia.service"} if not label.startswith("ofelia.job-")
+        )
 
     def readings(self, schedule: str) -> dict[str, str]:
         """Each meaning that a schedule may have had, by the versions that read it so; by "" if there is only one."""
@@ -103,11 +105,13 @@ class Setup:
     def _why_user_is_unknown(self) -> str:
         if self._forks and not self._only_forks:
             return f"{FORK} uses nobody, and the other Ofelia on this machine may use root"
-        for one in self._forks:
-            if FORK not in one.image or "org.opencontainers.image.vendor" not in one.labels:
-                return f"{FORK} uses nobody, but {one.name} has an old or modified image"
-            if any(not _is_socket(path) and not path.startswith((*ZONE_FILES, "/etc/timezone")) for path in one.mounts):
-                return f"{FORK} uses nobody, unless a file that is mounted in {one.name} sets default-user"
+        for fork in self._forks:
+            if FORK not in fork.image or "org.opencontainers.image.vendor" not in fork.labels:
+                return f"{FORK} uses nobody, but {fork.name} has an old or modified image"
+            if any(
+                not _is_socket(path) and not path.startswith((*ZONE_FILES, "/etc/timezone")) for path in fork.mounts
+            ):
+                return f"{FORK} uses nobody, unless a file that is mounted in {fork.name} sets default-user"
         return ""
 
     def _identity(self, job: Labelled) -> tuple[str, str]:

@@ -218,8 +218,8 @@ def _ask_where(client: Client, job: Job) -> Job:
         return {}
     answers: dict[str, Job] = {name: {"tags": {HOST_TAG: name}} for name in names} | {"all": {}}
     default, others = "all", "all"
-    if parents := [one for name in job.get("parent_jobs", ()) if (one := find_job(client, name))]:
-        hosts = {without_counts(one["tags"]).get(HOST_TAG, "") for one in parents}
+    if parents := [parent for name in job.get("parent_jobs", ()) if (parent := find_job(client, name))]:
+        hosts = {without_counts(parent["tags"]).get(HOST_TAG, "") for parent in parents}
         if len(parents) == 1 and job["schedule"] == MANUALLY and not is_monitor(parents[0]):
             answers["parent"] = {"on_parent": True}
             default, others = "parent", f"parent (wherever {parents[0]['name']} ran) or all"
@@ -292,7 +292,7 @@ def _same(typed: object, stored: object) -> bool:
 
 def _dropped(before: Job, after: Job, typed: Job) -> str:
     """The settings that a replaced job lost because the user left them out: `tags role=db:1, timeout 2h0m0s`."""
-    fields = [str(each.name) for each in click.get_current_context().command.params]
+    fields = [str(param.name) for param in click.get_current_context().command.params]
     gone = [field for field in fields if field not in typed and before.get(field) != after.get(field)]
     shown = [f"{field} {_shown(field, before[field])}".strip() for field in gone if before.get(field)]
     return ", ".join([*shown, *dropped_options(before, after)])

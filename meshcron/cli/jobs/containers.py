@@ -27,15 +27,15 @@ def cluster_containers(client: Client) -> list[MachineContainers]:
 def machine_with(client: Client, name: str) -> str:
     """The name of the only machine that has a container. Raises Failure if none has it, or several do."""
     machines = cluster_containers(client)
-    holders = [one.machine for one in machines if name in one.names]
+    holders = [machine.machine for machine in machines if name in machine.names]
     if not (why := why_not_found(name, machines)):
         return holders[0]
     if holders:
         remedy = "use the full name of one" if len(holders) == 1 else "choose a machine with --on NAME"
         raise Failure(f'container "{name}" is ambiguous ({why}); {remedy}', USAGE)
-    close = nearest(name, [known for one in machines for known in one.names])
+    close = nearest(name, [known for machine in machines for known in machine.names])
     remedy = did_you_mean([close]) if close else "; start it, or name its machine with --on NAME"
-    if all(one.error for one in machines):
+    if all(machine.error for machine in machines):
         remedy = "; the agent needs the docker or podman command, and access to its engine"
     raise Failure(f'no machine has the container "{name}" ({why}){remedy}', USAGE)
 
@@ -56,5 +56,5 @@ def machines_for(
 ) -> list[MachineContainers]:
     """The listings of the machines that have the tags of a job."""
     wanted = without_counts(tags)
-    theirs = {one["Name"] for one in members if has_tags(wanted, one["Tags"], one["facts"])}
-    return [one for one in machines if one.machine in theirs]
+    theirs = {member["Name"] for member in members if has_tags(wanted, member["Tags"], member["facts"])}
+    return [machine for machine in machines if machine.machine in theirs]

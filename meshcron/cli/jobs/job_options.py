@@ -223,7 +223,7 @@ def refuse_unquoted_pipe(args: Sequence[str]) -> None:
 def one_of(client: Client, tags: dict[str, str]) -> dict[str, str]:
     """The tags with a count that selects one machine."""
     members = [] if tags else client.get(url_path("members"))
-    narrowed = on_one_agent(tags, [str(each["facts"][OS_TAG]) for each in members if OS_TAG in each["facts"]])
+    narrowed = on_one_agent(tags, [str(member["facts"][OS_TAG]) for member in members if OS_TAG in member["facts"]])
     if not narrowed:
         raise Failure("no machine has reported its operating system yet; try again, or name a --tag", NO_AGENT)
     return narrowed

@@ -148,7 +148,7 @@ def offline_machines(client: Client) -> set[str]:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
         return set()
-    return {one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed"}
+    return {member["Name"] for member in members if MEMBER_STATUS.get(member["Status"]) == "failed"}
 
 
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:

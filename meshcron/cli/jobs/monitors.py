@@ -160,7 +160,7 @@ def ls(client: Client, screen: Screen) -> None:
     """List monitors with their state and the time of the next expected ping."""
     found = _list(client, {})
     empty = f"No monitors. Try: {EXAMPLES.splitlines()[1]}"
-    screen.listing(found, TITLES, (_row(screen, one["job"], one["url_created_at"]) for one in found), empty)
+    screen.listing(found, TITLES, (_row(screen, monitor["job"], monitor["url_created_at"]) for monitor in found), empty)
 
 
 def _row(screen: Screen, job: Job, url_created_at: str) -> tuple[object, ...]:

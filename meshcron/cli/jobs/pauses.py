@@ -140,7 +140,7 @@ def _end(screen: Screen, length: str | None, until: str | None) -> dict[str, obj
 def _wait_until_unused(client: Client, screen: Screen, agent: str, pauses: dict[str, Any]) -> dict[str, Any]:
     """Return the pauses once a drained machine is not in use. Raises Failure if its pause ends before that."""
     shown, deadline = "", 0.0
-    while used_by := next((one["used_by"] for one in pauses["drained"] if one["machine"] == agent), None):
+    while used_by := next((drain["used_by"] for drain in pauses["drained"] if drain["machine"] == agent), None):
         if used_by != shown:
             screen.hint(f"Waiting for {used_by}")
         shown = used_by
@@ -229,7 +229,7 @@ def _resumed_jobs(names: tuple[str, ...], before: dict[str, Any], after: dict[st
             else f"{NO_PAUSE} the whole cluster."
         )
         return
-    were_paused = {one["job"] for one in before["jobs"]}
+    were_paused = {pause["job"] for pause in before["jobs"]}
     if resumed := [f'"{name}"' for name in names if name in were_paused]:
         yield f"Resumed {', '.join(resumed)}{_unless_paused(after)}"
     yield from (f'{NO_PAUSE} "{name}".' for name in names if name not in were_paused)
@@ -257,12 +257,17 @@ def _unless_paused(pauses: dict[str, Any]) -> str:
 
 
 def _paused_tags(pauses: dict[str, Any]) -> list[str]:
-    return [one["tag"] for one in pauses.get("tags", ())]
+    return [pause["tag"] for pause in pauses.get("tags", ())]
 
 
 def _selected(tags: list[str], members: list[dict[str, Any]]) -> set[str]:
     """The names of the members that have any of the tags."""
-    return {one["Name"] for one in members for tag in tags if Paused(tag).selects(one["Tags"], one.get("facts", {}))}
+    return {
+        member["Name"]
+        for member in members
+        for tag in tags
+        if Paused(tag).selects(member["Tags"], member.get("facts", {}))
+    }
 
 
 def _with_agent(tags: dict[str, str], agent: str | None) -> dict[str, str]:
@@ -303,13 +308,13 @@ def _describe_pause(
 ) -> Iterator[str]:
     """Describe which of the requested parts are paused."""
     if names:
-        found = [one for one in response["jobs"] if one["job"] in names]
-        named = ", ".join(f'"{one["job"]}"' for one in found)
+        found = [pause for pause in response["jobs"] if pause["job"] in names]
+        named = ", ".join(f'"{pause["job"]}"' for pause in found)
         yield f"Paused {named}{pause_end(screen, found[0] if found else {})}"
     elif tags:
-        for one in response["tags"]:
-            if one["tag"] in _tag_pairs(tags):
-                yield f"Paused {_machines(one['tag'])}{pause_end(screen, one)}"
+        for pause in response["tags"]:
+            if pause["tag"] in _tag_pairs(tags):
+                yield f"Paused {_machines(pause['tag'])}{pause_end(screen, pause)}"
     else:
         yield f"Paused all schedules{pause_end(screen, response)}"
 
@@ -360,15 +365,15 @@ def paused_parts(
 def _parts(screen: Screen, response: dict[str, Any]) -> Iterator[str]:
     if response.get("paused"):
         yield f"paused for the whole cluster{pause_end(screen, response)}{_by(response)}"
-    for one in response.get("tags", ()):
-        yield f"paused on {_machines(one['tag'])}{pause_end(screen, one)}{_by(one)}"
+    for pause in response.get("tags", ()):
+        yield f"paused on {_machines(pause['tag'])}{pause_end(screen, pause)}{_by(pause)}"
     jobs = response.get("jobs", ())
     if len(jobs) > NAMED_MAX:
         yield f"{len(jobs)} jobs are paused"
     else:
-        yield from (f'"{one["job"]}" is paused{pause_end(screen, one)}{_by(one)}' for one in jobs)
+        yield from (f'"{pause["job"]}" is paused{pause_end(screen, pause)}{_by(pause)}' for pause in jobs)
 
 
-def _by(one: dict[str, Any]) -> str:
-    by = one.get("by", "")
+def _by(pause: dict[str, Any]) -> str:
+    by = pause.get("by", "")
     return f" by {author(by) if terminal_width() else by}" if by else ""

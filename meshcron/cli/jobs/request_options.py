@@ -79,7 +79,7 @@ def without_request(stored: Job) -> Job:
 def as_arguments(request: Request) -> list[str]:
     """The options that describe a request."""
     values = {key: value if isinstance(value, list) else [value] for key, value in request.items()}
-    return [word for key, each in values.items() for value in each for word in (_FLAGS[key], value)]
+    return [word for key, option_values in values.items() for value in option_values for word in (_FLAGS[key], value)]
 
 
 def dropped_options(before: Job, after: Job) -> list[str]:

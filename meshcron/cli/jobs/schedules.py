@@ -138,7 +138,7 @@ def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
     if job["next"] != LAST and not any(job.get(key) for key in OWN_TIMES):  # LAST may stand for a later time
         return job_ticks(job, now_us, count)
     found = client.get(url_path("jobs", job["name"], "next"), {"count": count})
-    return [tick for one in found if (tick := read(one["at"])) is not None]
+    return [tick for upcoming in found if (tick := read(upcoming["at"])) is not None]
 
 
 def job_ticks(job: Job, now_us: int, count: int) -> list[int]:

@@ -72,10 +72,10 @@ def _last_error(client: Client, job: Job) -> str:
         return ""
     query: Query = {"_start": 0, "_end": RECORDS_MAX, "_order": "DESC", "output_size_limit": 0}
     with suppress(Failure):  # the job itself can be shown without its history
-        for one in client.get(url_path("jobs", job["name"], "executions"), query):
-            is_on_failed_machine = one["node_name"] in last["agents"] or not one["node_name"]
-            if one["status"] == last["status"] and is_on_failed_machine and not one.get("backfill"):
-                record = client.get(url_path("executions", job["name"], one["id"]), wait_for_leader=False)
+        for execution in client.get(url_path("jobs", job["name"], "executions"), query):
+            is_on_failed_machine = execution["node_name"] in last["agents"] or not execution["node_name"]
+            if execution["status"] == last["status"] and is_on_failed_machine and not execution.get("backfill"):
+                record = client.get(url_path("executions", job["name"], execution["id"]), wait_for_leader=False)
                 return excerpt_of(record.get("output", "")).error
     return ""
 
@@ -119,7 +119,7 @@ def _is_default(field: Field, value: object) -> bool:
     elif isinstance(default, tuple):
         default = list(default)
     elif isinstance(value, dict) and field.members:
-        default = {one.name: default_of(one) for one in field.members}
+        default = {member_field.name: default_of(member_field) for member_field in field.members}
     return not field.required and value == default
 
 

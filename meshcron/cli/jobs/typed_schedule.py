@@ -181,7 +181,7 @@ def _right_line(name: str, schedule: str, command: str, *, exists: bool = False)
 def needs_zone(schedule: str) -> bool:
     """Whether a schedule, which may have an informal time, has a time of day but no time zone."""
     parts = parse(schedule, name=ANY_NAME).parts if is_schedule(schedule) else ()
-    has_time = any(isinstance(one, CronSchedule) and not one.every_hour for one in parts)
+    has_time = any(isinstance(part, CronSchedule) and not part.every_hour for part in parts)
     return (has_time or (has_informal_time(schedule) and ":" in schedule)) and "TZ=" not in schedule
 
 
@@ -246,7 +246,7 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
     the terminal, as in India.
     """
     if len(schedule.parts) > 1:
-        return any(zone_matters(one, now_us) for one in schedule.parts)
+        return any(zone_matters(part, now_us) for part in schedule.parts)
     if not isinstance(schedule, CronSchedule):
         return False
     ahead = _ahead(schedule.timezone, now_us) // timedelta(minutes=1)
@@ -256,7 +256,7 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
 def spoken(schedule: Schedule, now_us: int) -> str:
     """`daily at 03:00 UTC, 04:00 here`: a description, with the local time if that differs."""
     if len(schedule.parts) > 1:
-        return "; ".join(spoken(one, now_us) for one in schedule.parts)
+        return "; ".join(spoken(part, now_us) for part in schedule.parts)
     args = schedule.describe()
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
         return args[0].lower() + args[1:]
@@ -271,7 +271,7 @@ def spoken(schedule: Schedule, now_us: int) -> str:
 def shows_local_time(schedule: Schedule, now_us: int) -> bool:
     """Whether `spoken` adds the local time to the time of the schedule."""
     if len(schedule.parts) > 1:
-        return any(shows_local_time(one, now_us) for one in schedule.parts)
+        return any(shows_local_time(part, now_us) for part in schedule.parts)
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
         return False
     tick = schedule.next_after(now_us)

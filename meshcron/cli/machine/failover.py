@@ -30,7 +30,7 @@ def failover_warning(data_dir: Path, pending: Mapping[str, object]) -> str:
     except Failure:
         return ""
     on_etcd = overview["mesh"].get("ledger") == "etcd"
-    before = {one["Name"]: is_sometimes_offline(one["facts"]) for one in members if _may_vote(one)}
+    before = {member["Name"]: is_sometimes_offline(member["facts"]) for member in members if _may_vote(member)}
     own = overview["agent"]["name"]
     after = {name: sleeps or name == own for name, sleeps in before.items() if name != own or not is_worker}
     if not _has_failover(list(before.values()), on_etcd=on_etcd) or _has_failover(

@@ -55,7 +55,7 @@ def _waits_for(client: Client, name: str) -> str:
     if REMOVED in reason:
         return ""
     try:
-        [own] = [one for one in client.get(url_path("members"), wait_for_leader=False) if one["Name"] == name]
+        [own] = [member for member in client.get(url_path("members"), wait_for_leader=False) if member["Name"] == name]
     except (ApiFailure, ValueError):
         return "the leader"
     if own.get("voter") or own.get("leader"):

@@ -39,7 +39,11 @@ class Running(NamedTuple):
     @property
     def overrides(self) -> dict[str, Setting]:
         """The keys that its flags and variables set. No file can change them."""
-        return {name: one for name, one in self.settings.items() if one.place in (KEYS[name].flag, KEYS[name].variable)}
+        return {
+            name: setting
+            for name, setting in self.settings.items()
+            if setting.place in (KEYS[name].flag, KEYS[name].variable)
+        }
 
 
 class Unknown(NamedTuple):
@@ -58,7 +62,7 @@ def find(directory: Path) -> Running | Unknown | None:
         if "config" not in record:
             return Unknown("the running agent has an older version")
         report = record["config"]
-        settings = {name: Setting(*one) for name, one in report["settings"].items() if name in KEYS}
+        settings = {name: Setting(*fields) for name, fields in report["settings"].items() if name in KEYS}
         outcome = report["reloads"], report["error"], report.get("share", {})
         return Running(directory, record["pid"], Path(report["file"]), settings, *outcome)
     except (FileNotFoundError, NotADirectoryError, ProcessLookupError):

@@ -108,9 +108,11 @@ def history(
         pruned = pruned_text(screen, job)
         empty = f"No runs{f': {pruned}' if pruned else ' yet'}. {before_first_run(job, name or 'NAME')}"
     layout = LAYOUT._replace(wide=wide)
-    may_be_stalled = terminal_width() and not screen.as_json and any(each["status"] == "running" for each in found)
+    may_be_stalled = (
+        terminal_width() and not screen.as_json and any(execution["status"] == "running" for execution in found)
+    )
     offline = offline_machines(client) if may_be_stalled else set()
-    screen.listing(found, TITLES, (_row(screen, each, offline) for each in found), empty, layout)
+    screen.listing(found, TITLES, (_row(screen, execution, offline) for execution in found), empty, layout)
     warn_of_notes(screen, job)
 
 
@@ -120,7 +122,7 @@ def pruned_text(screen: Screen, job: Job) -> str:
     if not (job.get("success_count") or job.get("error_count") or result == "killed"):
         return ""
     result = with_warning(result, job.get("health", {})) if result == "success" else result
-    known = ", ".join(one for one in (result, last_run(screen, job)) if one not in {"", EMPTY, SKIPPED})
+    known = ", ".join(detail for detail in (result, last_run(screen, job)) if detail not in {"", EMPTY, SKIPPED})
     return f"its last run{f' ({known})' if known else ''} was pruned from the history"
 
 
@@ -138,7 +140,7 @@ def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ..
     if len(pages) == 1:
         return pages[0]
     found = [execution for page in pages for execution in page]
-    return sorted(found, key=lambda each: (read(each["scheduled_at"]) or 0, each["id"]), reverse=True)
+    return sorted(found, key=lambda execution: (read(execution["scheduled_at"]) or 0, execution["id"]), reverse=True)
 
 
 def is_asleep(execution: Execution) -> bool:
@@ -248,12 +250,17 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
 
 def _left_running(client: Client, name: str, responses: list[Killed]) -> str:
     """The agent's report that it cannot signal a command in a container, or "". Such an execution ends at once."""
-    ids = {one for response in responses for one in response["executions"] if one not in response.get("offline", {})}
+    ids = {
+        execution_id
+        for response in responses
+        for execution_id in response["executions"]
+        if execution_id not in response.get("offline", {})
+    }
     until = time.monotonic() + REPORT_SECONDS
     with suppress(ApiFailure):  # the job was removed
         while ids and client.get(url_path("jobs", name)).get("container") and time.monotonic() < until:
             time.sleep(REPORT_SECONDS / 10)
-            for execution in [client.get(url_path("executions", name, one)) for one in sorted(ids)]:
+            for execution in [client.get(url_path("executions", name, execution_id)) for execution_id in sorted(ids)]:
                 if LEFT_RUNNING in (execution.get("reason") or ""):
                     return f"{execution['id']} is recorded as killed, but {execution['reason']}"
                 if execution["status"] != "running":
@@ -314,7 +321,7 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     try:
         runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
     except ApiFailure as error:
-        left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
+        left = [execution["id"] for execution in client.get(url_path("busy")) if execution["job_name"] == name]
         if error.code == "unknown_job" and left:
             message = f'the job "{name}" was removed, and {len(left)} of its executions are still running'
             raise Failure(f"{message}. Try: meshcron kill {left[0]}", NOT_FOUND) from None

@@ -65,7 +65,7 @@ def run_to_repeat(client: Client, name: str, given_id: str) -> str:
 
 
 def _is_open_run_of(client: Client, name: str, run_id: str) -> bool:
-    return any(each["run_id"] == run_id for each in client.get(url_path("jobs", name, "runs")))
+    return any(run["run_id"] == run_id for run in client.get(url_path("jobs", name, "runs")))
 
 
 def job_of_any(client: Client, execution_id: str) -> str:
@@ -85,11 +85,11 @@ def job_of_any(client: Client, execution_id: str) -> str:
 def job_of_open(client: Client, execution_id: str) -> str:
     """The name of the job whose execution runs under an id. Raises Failure unless exactly one job has it."""
     running: list[dict[str, Any]] = client.get(url_path("busy"), {"output_size_limit": 0})
-    if not any(each["id"] == execution_id for each in running):  # the list lacks the executions that wait
+    if not any(execution["id"] == execution_id for execution in running):  # the list lacks the executions that wait
         running = client.get(url_path("history"), {"status": "waiting", "_end": SEARCHED_MAX, "output_size_limit": 0})
-    names = {str(each["job_name"]) for each in running if each["id"] == execution_id}
+    names = {str(execution["job_name"]) for execution in running if execution["id"] == execution_id}
     if names:  # jobs that were due together share the id, and the one that was meant may have ended
-        due = next(each["scheduled_at"] for each in running if each["id"] == execution_id)
+        due = next(execution["scheduled_at"] for execution in running if execution["id"] == execution_id)
         names |= _jobs_with(client, execution_id, due)
     if len(names) > 1:
         message = f"the jobs {', '.join(sorted(names))} each have an execution {execution_id}; nothing was killed"
@@ -106,7 +106,11 @@ def _jobs_with(client: Client, execution_id: str, due: str) -> set[str]:
         "_end": SEARCHED_MAX,
         "output_size_limit": 0,
     }
-    return {str(each["job_name"]) for each in client.get(url_path("history"), query) if each["id"] == execution_id}
+    return {
+        str(execution["job_name"])
+        for execution in client.get(url_path("history"), query)
+        if execution["id"] == execution_id
+    }
 
 
 def _second_after(time_text: str) -> str:

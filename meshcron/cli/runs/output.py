@@ -93,10 +93,14 @@ def _waiting_run(client: Client, name: str, execution_id: str | None, machine: s
         if execution_id:  # its job may have been removed
             return ""
         raise
-    found = [each for each in found if each["status"] != SKIPPED and execution_id in (None, each["id"])]
-    found = [each for each in found if machine in (None, each["node_name"])]
-    newest = (each for each in found if each["run_id"] == found[0]["run_id"])
-    return next((str(each["run_id"]) for each in newest if awaits_condition(each) or is_asleep(each)), "")
+    found = [
+        execution for execution in found if execution["status"] != SKIPPED and execution_id in (None, execution["id"])
+    ]
+    found = [execution for execution in found if machine in (None, execution["node_name"])]
+    newest = (execution for execution in found if execution["run_id"] == found[0]["run_id"])
+    return next(
+        (str(execution["run_id"]) for execution in newest if awaits_condition(execution) or is_asleep(execution)), ""
+    )
 
 
 def _newest_first(client: Client, name: str) -> Iterator[Execution]:
@@ -122,7 +126,7 @@ def _on_machine(screen: Screen, found: Iterator[Execution], machine: str) -> Ite
 
 
 def _not_on(machine: str, subject: str, others: list[Execution]) -> Failure:
-    names = listed(sorted(each["node_name"] for each in others if each["node_name"])) or "none"
+    names = listed(sorted(execution["node_name"] for execution in others if execution["node_name"])) or "none"
     return Failure(f'{subject} has no output on "{machine}". Its machines: {names}', NOT_FOUND)
 
 
@@ -159,14 +163,14 @@ def _execution_of_run(
     """The id of the execution to show for a run that has executions."""
     run_id = run[0]["run_id"]
     if machine:
-        own = [each for each in run if each["node_name"] == machine and each["status"] != SKIPPED]
+        own = [execution for execution in run if execution["node_name"] == machine and execution["status"] != SKIPPED]
         if not own:
             raise _not_on(machine, f"the run {run_id}", [*filter(_has_output, run)])
         run = own
-    started = [each for each in last_attempts(run) if _has_output(each)] or [*filter(_has_output, run)]
+    started = [execution for execution in last_attempts(run) if _has_output(execution)] or [*filter(_has_output, run)]
     if started:
         return str(started[-1]["id"]) if machine else _of_run(client, screen, started[-1], run_id, follow=follow)
-    return str(next((each for each in run if each["status"] in OPEN), run[-1])["id"])
+    return str(next((execution for execution in run if execution["status"] in OPEN), run[-1])["id"])
 
 
 def _has_output(execution: Execution) -> bool:
@@ -187,14 +191,16 @@ def _of_run(client: Client, screen: Screen, newest: Execution, asked: str, *, fo
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
     except ApiFailure:  # its record was just removed
         run = []
-    started = [each for each in last_attempts(run) if _has_output(each)]
+    started = [execution for execution in last_attempts(run) if _has_output(execution)]
     if len(started) < 2:
         return str(newest["id"])
     wanted = OPEN if follow else PROBLEMS
-    fallback = next((each for each in started if "warning_exit_code" in each), newest)
-    chosen = next((each for each in started if each["status"] in wanted), fallback)
-    others = [each for each in started if each["id"] != chosen["id"]]
-    results = ", ".join(with_warning(f"{each['node_name']} {each['status']}", each) for each in others)
+    fallback = next((execution for execution in started if "warning_exit_code" in execution), newest)
+    chosen = next((execution for execution in started if execution["status"] in wanted), fallback)
+    others = [execution for execution in started if execution["id"] != chosen["id"]]
+    results = ", ".join(
+        with_warning(f"{execution['node_name']} {execution['status']}", execution) for execution in others
+    )
     state = f"{chosen['node_name']} ({with_warning(chosen['status'], chosen)})"
     command = shlex.join(["meshcron", "output", asked, "--on", others[0]["node_name"]])
     screen.note(f"Output of {state}; other machines: {results}. Try: {command}")

@@ -75,33 +75,37 @@ class Period:
             self._plan.refresh(left, self._call)
         return not self._plan.only_failed or left[0]["state"] == "gap"
 
-    def _start(self, one: Time) -> bool:
+    def _start(self, scheduled: Time) -> bool:
         """Request a run. With --only-failed, return False if another request for its time was faster."""
         path, key = url_path("jobs", self._name, "run-as-of"), {"Idempotency-Key": os.urandom(16).hex()}
         try:
             with needs_route(self._client, "--since", AS_OF_PROTOCOL):
-                response = self._call("POST", path, body={**self._body, "time": one["at"]}, headers=key)
+                response = self._call("POST", path, body={**self._body, "time": scheduled["at"]}, headers=key)
         except ApiFailure as error:
             if not (self._plan.only_failed and error.code == "conflict" and error.reason.startswith("time:")):
                 raise
-            one["state"] = "open"
+            scheduled["state"] = "open"
             return False
-        one.update(run_id=response.headers["X-Meshcron-Run"], backfill=response.value["backfill"])
+        scheduled.update(run_id=response.headers["X-Meshcron-Run"], backfill=response.value["backfill"])
         for text in response.value.get("warnings", ()):
             self._warn_once(text)
         return True
 
-    def _finish(self, one: Time, label: str) -> None:
+    def _finish(self, scheduled: Time, label: str) -> None:
         with progress(label) as update:
-            chain = self._wait(one["run_id"], lambda text: update(f"{label}: {text}"))
-        one["executions"] = [each for _, run in groupby(chain, itemgetter("run_id")) for each in last_attempts(run)]
-        self._say(f"{label}{', backfill' if one['backfill'] else ''}: {_summary(one['executions'])}")
-        if failed := _first_problem(one["executions"]):
-            message = f"stopped at {self._shown(one)}: {_summary([failed])}. Try: meshcron history {failed['job_name']}"
+            chain = self._wait(scheduled["run_id"], lambda text: update(f"{label}: {text}"))
+        scheduled["executions"] = [
+            execution for _, run in groupby(chain, itemgetter("run_id")) for execution in last_attempts(run)
+        ]
+        self._say(f"{label}{', backfill' if scheduled['backfill'] else ''}: {_summary(scheduled['executions'])}")
+        if failed := _first_problem(scheduled["executions"]):
+            message = (
+                f"stopped at {self._shown(scheduled)}: {_summary([failed])}. Try: meshcron history {failed['job_name']}"
+            )
             raise Failure(message, exit_code([failed]))
-        if new := self._plan.open_round(one, self._call):
+        if new := self._plan.open_round(scheduled, self._call):
             self._say(f"{label}: {self._plan.state_text(new)}")
-            one.update(new if self._plan.only_failed else {})
+            scheduled.update(new if self._plan.only_failed else {})
 
     def _wait(self, run_id: str, update: Callable[[str], None]) -> list[Execution]:
         """The executions of a run and its descendants, once all are over."""
@@ -118,18 +122,20 @@ class Period:
                     raise
             else:
                 if response.value and response.headers.get(OVER) == "true":
-                    listed = {each["run_id"] for each in response.value}
-                    self._check_pruned(each for each in seen.values() if each["run_id"] not in listed)
+                    listed = {execution["run_id"] for execution in response.value}
+                    self._check_pruned(execution for execution in seen.values() if execution["run_id"] not in listed)
                     return list(response.value)
-                seen |= {f"{each['run_id']} {each['node_name']}": each for each in response.value}
-                update(_summary([each for each in response.value if each["status"] in OPEN]) or "waiting")
+                seen |= {f"{execution['run_id']} {execution['node_name']}": execution for execution in response.value}
+                update(
+                    _summary([execution for execution in response.value if execution["status"] in OPEN]) or "waiting"
+                )
             time.sleep(RETRY_SECONDS)
 
     def _check_pruned(self, gone: Iterable[Execution]) -> None:
         """Raise Failure if a pruned run could hide a failure, because its descendants leave the chain with it."""
-        for each in gone:
-            job = find_job(self._client, each["job_name"])  # an ephemeral job is deleted by its success
-            if job and (job.get("dependent_jobs") or _first_problem([each])):
+        for execution in gone:
+            job = find_job(self._client, execution["job_name"])  # an ephemeral job is deleted by its success
+            if job and (job.get("dependent_jobs") or _first_problem([execution])):
                 cause = f'the run of "{job["name"]}" was pruned from its history, so the result of this time is unknown'
                 raise Failure(f"{cause}; raise history.runs of that job", NOT_FOUND)
 
@@ -153,7 +159,10 @@ class Period:
         elif is_unfinished:
             self._screen.note(f"{run} continues. Check with {check} that it succeeds, and wait for its child jobs.")
             left = left[1:]
-        elif any(one["job_name"] in self._plan.joined and one["node_name"] for one in left[0].get("executions", ())):
+        elif any(
+            execution["job_name"] in self._plan.joined and execution["node_name"]
+            for execution in left[0].get("executions", ())
+        ):
             self._screen.note(f"{run} has used other parents' results, so repeat its failed job with --again.")
             left = left[1:]
         elif "run_id" not in left[0] and failure.exit_code in {INTERRUPTED, NO_AGENT}:
@@ -191,16 +200,16 @@ def _check_complete(times: list[Time], chosen: list[Time]) -> None:
 
 def _first_problem(executions: list[Execution]) -> Execution | None:
     """The first execution that stops a period."""
-    return first_failure(each for each in executions if not each["reason"].startswith(EXPECTED_SKIPS))
+    return first_failure(execution for execution in executions if not execution["reason"].startswith(EXPECTED_SKIPS))
 
 
 def _summary(executions: list[Execution]) -> str:
     """`export succeeded, upload failed (exit code 3)`. Machines with the same result are merged."""
 
-    def state(each: Execution) -> str:
-        status, reason = each["status"], reason_text(each["reason"])
+    def state(execution: Execution) -> str:
+        status, reason = execution["status"], reason_text(execution["reason"])
         if status == "success":
-            return with_warning("succeeded", each)
+            return with_warning("succeeded", execution)
         return waiting_text(reason) if status == "waiting" else f"{status}{reason and f' ({reason})'}"
 
-    return ", ".join(dict.fromkeys(f"{each['job_name']} {state(each)}" for each in executions))
+    return ", ".join(dict.fromkeys(f"{execution['job_name']} {state(execution)}" for execution in executions))

@@ -60,7 +60,7 @@ CONFLICTS = (
     ("--again", ("--as-of", *PERIODS, "--env", "--on"), "repeats the time, variables and machines of a run"),
     ("--as-of", PERIODS, "starts a single run"),
     ("--day", ("--since",), "is a period by itself"),
-    *((one, ("--wait", "--raw"), "always waits, and prints results instead of output") for one in PERIODS),
+    *((option, ("--wait", "--raw"), "always waits, and prints results instead of output") for option in PERIODS),
 )
 """An option, the options that it excludes, and why."""
 
@@ -141,7 +141,7 @@ def run(
 
 def _check_options(ctx: click.Context) -> None:
     """Raise UsageError if an option would have no effect."""
-    given = {one.opts[0] for one in ctx.command.params if ctx.params.get(one.name or "")}
+    given = {param.opts[0] for param in ctx.command.params if ctx.params.get(param.name or "")}
     for option, needed in NEEDS.items():
         if option in given and given.isdisjoint(needed):
             raise click.UsageError(f"{option} needs {' or '.join(needed)}", ctx)
@@ -176,7 +176,7 @@ def _report_start(client: Client, screen: Screen, name: str, response: ApiRespon
         return 0
     if skipped and not screen.as_json:
         raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
-    has_machines = any(each["node_name"] for each in executions)
+    has_machines = any(execution["node_name"] for execution in executions)
     if waits := (not has_machines and response.value.get("wait_reason")) or _waits(executions):
         screen.line(f'"{name}" is {waiting_text(reason_text(waits))}')
     else:
@@ -200,17 +200,17 @@ def _decided(client: Client, run_id: str) -> list[Execution]:
 
 def _waits(executions: list[Execution]) -> str:
     """Why a run has started on no machine yet; "" if it has, or does not wait."""
-    left = [each for each in executions if each["status"] != SKIPPED]
-    if not left or any(each["status"] != "waiting" for each in left):
+    left = [execution for execution in executions if execution["status"] != SKIPPED]
+    if not left or any(execution["status"] != "waiting" for execution in left):
         return ""
-    return str(min((each["reason"] for each in left), key=UNDECIDED.__contains__))
+    return str(min((execution["reason"] for execution in left), key=UNDECIDED.__contains__))
 
 
 def _skipped(executions: list[Execution]) -> str:
     """Why a new run was skipped on all machines; "" if it was not."""
-    if any(each["status"] != SKIPPED for each in executions):
+    if any(execution["status"] != SKIPPED for execution in executions):
         return ""
-    return ", ".join(sorted({reason_text(each["reason"]) for each in executions}))
+    return ", ".join(sorted({reason_text(execution["reason"]) for execution in executions}))
 
 
 def follow(
@@ -250,11 +250,11 @@ def _poll(client: Client, printer: _Printer, run_id: str, *, is_ephemeral: bool)
     executions: list[Execution] = response.value
     try:
         for execution in executions:
-            printer.catch_up(execution, several=len({each["node_name"] for each in executions}) > 1)
+            printer.catch_up(execution, several=len({execution["node_name"] for execution in executions}) > 1)
     except ApiFailure as error:
         is_name_refused = error.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}
         now = client.get(url_path("runs", run_id), {"output_size_limit": 0}) if is_name_refused else []
-        is_renamed = any(each["job_name"] != executions[0]["job_name"] for each in now)
+        is_renamed = any(execution["job_name"] != executions[0]["job_name"] for execution in now)
         if not is_renamed and not (is_name_refused and is_ephemeral):  # only the run's own error has its outcome
             raise
         return executions, False

@@ -46,9 +46,12 @@ def print_answer(
     screen: Screen, summary: Json | str, members: Sequence[Json], paused: Collection[str], *, is_paused: bool
 ) -> None:
     """Print the verdict, then the most urgent jobs. `paused` names machines, and `is_paused` is about the cluster."""
-    asleep = [one["Name"] for one in members if one.get("asleep")]
-    refused = [one["Name"] for one in members if one.get("refused")]
-    offline = {one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed"} - {*asleep, *refused}
+    asleep = [member["Name"] for member in members if member.get("asleep")]
+    refused = [member["Name"] for member in members if member.get("refused")]
+    offline = {member["Name"] for member in members if MEMBER_STATUS.get(member["Status"]) == "failed"} - {
+        *asleep,
+        *refused,
+    }
     sentences = (
         "All schedules are paused." if is_paused else "",
         summary if isinstance(summary, str) else _verdict(summary, is_paused=is_paused),
