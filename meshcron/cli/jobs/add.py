@@ -96,7 +96,7 @@ class _CountsArguments(LongHelp):
         # In `add --one nas @daily ...`, the argument is the job's name. The command has not begun there.
         parsed, _, _ = self.make_parser(ctx).parse_args(args[: at + 1])
         has_command = isinstance(parsed["command"], tuple) and parsed["command"]
-        return args[at] if parsed.get("one") is True and has_command else ""
+        return args[at] if parsed.get("on_one_machine") is True and has_command else ""
 
 
 @click.command(cls=_CountsArguments, examples=EXAMPLES, common=COMMON)
@@ -115,7 +115,7 @@ def add(
     name: str,
     schedule: str | None,
     command: tuple[str, ...],
-    one: bool | None,
+    on_one_machine: bool | None,
     run_now: bool,
     replace: bool,
     **fields: Any,
@@ -146,7 +146,7 @@ def add(
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
     complete_schedule(screen, job)
     _refuse_machine_after_one(client, command)
-    _place(client, job, one)
+    _place(client, job, on_one_machine)
     if job.get("container"):
         job["container"] = resolved(client, job["container"], job.get("tags"))
     before = find_job(client, name) if replace else None
@@ -195,19 +195,19 @@ def _machines(client: Client) -> list[str]:
     return [member["Name"] for member in client.get(url_path("members")) if member["Status"] != LEFT]
 
 
-def _place(client: Client, job: Job, one: bool | None) -> None:
+def _place(client: Client, job: Job, on_one_machine: bool | None) -> None:
     """Complete the tags of a new job."""
-    if job.get("container") and not one:
-        if one is not None:
+    if job.get("container") and not on_one_machine:
+        if on_one_machine is not None:
             raise Failure(f"{NOT_ALL}. Leave it out, or use --one to follow the container", USAGE)
         if "tags" not in job:
             job["tags"] = {HOST_TAG: machine_with(client, job["container"])}
-    elif one and job.get("standalone"):
+    elif on_one_machine and job.get("standalone"):
         why = "--one is not possible for a standalone job, because the leader would choose the machine for each run"
         raise Failure(f"{why}. Try: --on NAME", USAGE)
-    elif one:
+    elif on_one_machine:
         job["tags"] = one_of(client, job.get("tags", {}))
-    elif one is None and "tags" not in job and not job.get("on_parent") and _on_a_terminal():
+    elif on_one_machine is None and "tags" not in job and not job.get("on_parent") and _on_a_terminal():
         job |= _ask_where(client, job)
 
 

@@ -111,7 +111,9 @@ def option(field: Field, *, hidden: bool = False) -> Callable[..., Any]:
 
 
 ON = on_machine("Run on this machine only; short for --tag meshcron.host=NAME.", allow_empty_alias=True)
-ONE = click.option("--one/--all", "one", default=None, help="Run on one of the matching machines, or on all of them.")
+ONE = click.option(
+    "--one/--all", "on_one_machine", default=None, help="Run on one of the matching machines, or on all of them."
+)
 ONE_TAKES_NO_NAME = "--one selects any single machine, and takes no name"
 
 

@@ -73,7 +73,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, args: tuple[str,
         reject_unquoted(f"meshcron set {shlex.quote(ctx.params['name'])} --schedule", (begun, *args))
     if args:
         remedy = "put --schedule before a schedule, and -- before a command"
-        if ctx.params.get("one") is True:
+        if ctx.params.get("on_one_machine") is True:
             remedy = f"{ONE_TAKES_NO_NAME}. Put --on before a machine, {remedy.removeprefix('put ')}"
         raise click.UsageError(f'"{" ".join(args)}": {remedy}', ctx)
 
@@ -96,7 +96,7 @@ def set_(
     /,
     name: str,
     schedule: str | None,
-    one: bool | None,
+    on_one_machine: bool | None,
     clear: tuple[str, ...],
     **fields: Any,
 ) -> None:
@@ -124,8 +124,8 @@ def set_(
         changes |= without_request(get_job(client, name))
     elif request or without_headers:
         changes |= request_fields(request, get_job(client, name), without_headers)
-    if one is not None:
-        changes["tags"] = _placed(client, get_job(client, name), changes, one=one)
+    if on_one_machine is not None:
+        changes["tags"] = _placed(client, get_job(client, name), changes, on_one_machine=on_one_machine)
     if changes.get("container"):
         changes["container"] = resolved(client, changes["container"], _tags_after(get_job(client, name), changes))
     if not changes:
@@ -196,15 +196,15 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
         changes[field] = None
 
 
-def _placed(client: Client, stored: Job, changes: Job, *, one: bool) -> Job:
+def _placed(client: Client, stored: Job, changes: Job, *, on_one_machine: bool) -> Job:
     """The tags that --one or --all gives a job, together with the other changed tags."""
-    if not one and (stored | changes).get("container"):
+    if not on_one_machine and (stored | changes).get("container"):
         raise Failure(f"{NOT_ALL}. To follow it among all machines, use --clear tag", USAGE)
     changed: Job | None = changes.get("tags", {})
     if changed is None:  # --clear tag
         changed = dict.fromkeys(stored["tags"])
     wanted = _tags_after(stored, changes)
-    if one:
+    if on_one_machine:
         return changed | one_of(client, wanted)
     every: Job = {key: value.rpartition(":")[0] or value for key, value in wanted.items()}
     return changed | every | ({OS_TAG: None} if OS_TAG in every else {})
