@@ -125,8 +125,8 @@ def _separator(key: str) -> str:
 
 def places(current: WhereChoice, members: Sequence[MemberView], containers: str) -> dict[str, Options]:
     """The options of WHERE by heading. The current place is always among them. `containers`: see `found`."""
-    tags = sorted({shlex.quote(f"{key}={value}") for one in members for key, value in one.tags.items()})
-    names = sorted({one.name for one in members})
+    tags = sorted({shlex.quote(f"{key}={value}") for member in members for key, value in member.tags.items()})
+    names = sorted({member.name for member in members})
     groups = {
         "": [WhereChoice(ONE), WhereChoice(ALL)],
         "Machines": [WhereChoice(ONLY + name) for name in names],
@@ -150,11 +150,13 @@ def places(current: WhereChoice, members: Sequence[MemberView], containers: str)
 def found(machines: Sequence[MachineContainers], protocol: int) -> tuple[str, str]:
     """The value of the input CONTAINERS, and the result in words. Like `add`, a choice pins the job to the machine."""
     values = [
-        WhereChoice(ONLY + one.machine, "", name).value for one in machines for name in usable_names(one, protocol)
+        WhereChoice(ONLY + machine.machine, "", name).value
+        for machine in machines
+        for name in usable_names(machine, protocol)
     ]
-    count = len({(one.machine, name) for one in machines for names in one.names.values() for name in names})
+    count = len({(machine.machine, name) for machine in machines for names in machine.names.values() for name in names})
     result = f"Found {plural(count, 'container')}. Open the list again to choose." if count else "Found no containers."
-    errors = [f" {one.machine}: {one.error}." for one in machines if one.error]
+    errors = [f" {machine.machine}: {machine.error}." for machine in machines if machine.error]
     return " ".join(values[:CHOICES_MAX]), result + "".join(errors[:3])
 
 
@@ -167,14 +169,15 @@ def existing(service: Service, job_name: str) -> dict[str, Options]:
     options = {
         "parent_jobs": {name: name for name in jobs if name != job_name},
         "secrets": {
-            one.name + suffix: one.name + label
-            for one in service.resources("secret")
-            if not one.name.startswith(KINDS["secret"].internal_prefix)
+            secret.name + suffix: secret.name + label
+            for secret in service.resources("secret")
+            if not secret.name.startswith(KINDS["secret"].internal_prefix)
             for suffix, label in (("", ""), (":file", " as a file"))
         },
-        "skip": {one.name: one.name for one in service.resources("calendar")},
-        "notify.to": {one.name: one.name for one in service.resources("receiver")} | {NO_RECEIVERS: "Nobody"},
+        "skip": {calendar.name: calendar.name for calendar in service.resources("calendar")},
+        "notify.to": {receiver.name: receiver.name for receiver in service.resources("receiver")}
+        | {NO_RECEIVERS: "Nobody"},
         "notify.on": {key: f"{key}: {text}" for key, text in events.item.labels.items()} | {NO_RECEIVERS: "No events"},
-        "needs": {name: name for name in sorted(one.name for one in service.cluster.member_views())},
+        "needs": {name: name for name in sorted(member.name for member in service.cluster.member_views())},
     }
     return {key: choices for key, choices in options.items() if len(choices) <= CHOICES_MAX}

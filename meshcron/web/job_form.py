@@ -75,15 +75,15 @@ def first_screen(
 def sections(form: FormFields, texts: Texts, existing: Mapping[str, Options]) -> Iterator[Section]:
     """The groups with the other inputs. `existing` has the choices of the fields that have checkboxes."""
     for group in Group:
-        fields = [one for one in in_group(group) if one.key in INPUTS and one.key not in {*FIRST, *YAML_ONLY}]
+        fields = [field for field in in_group(group) if field.key in INPUTS and field.key not in {*FIRST, *YAML_ONLY}]
         inputs = [
-            _picks(form, one, existing[one.key], texts[one.key]) if one.key in existing else _input(form, one)
-            for one in fields
+            _picks(form, field, existing[field.key], texts[field.key]) if field.key in existing else _input(form, field)
+            for field in fields
         ]
         is_hidden = not any(map(applies_to_monitors, fields))
         if not is_hidden:
             inputs = list(map(_marked, inputs, fields))
-        in_use = [one.label for one in fields if texts[one.key] != _UNSET[one.key]]
+        in_use = [field.label for field in fields if texts[field.key] != _UNSET[field.key]]
         has_error = form.any_wrong(*(field.key for field in fields))
         css_class = f"for-{VISIBLE_FOR[group]}" if group in VISIBLE_FOR else NOT_FOR_MONITOR if is_hidden else ""
         yield Section(group, css_class, has_error, in_use, inputs)

@@ -66,12 +66,12 @@ def in_slices(jobs: Sequence[JobAttributes]) -> AsyncIterator[Sequence[JobAttrib
 
 async def of_all(statuses: Statuses, jobs: Sequence[JobAttributes]) -> dict[int, JobStatus]:
     """The status of each job by its uid, in the order of `jobs`."""
-    return {one.uid: statuses.of(one) async for some in in_slices(jobs) for one in some}
+    return {attributes.uid: statuses.of(attributes) async for some in in_slices(jobs) for attributes in some}
 
 
 def urgent_jobs(jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus]) -> list[JobAttributes]:
     """The jobs with an urgent status. `statuses` is the result of `of_all` for these jobs."""
-    return [one for one, status in zip(jobs, statuses.values(), strict=True) if status.status in URGENT]
+    return [attributes for attributes, status in zip(jobs, statuses.values(), strict=True) if status.status in URGENT]
 
 
 def is_in(status: JobStatus, group: str) -> bool:
@@ -83,18 +83,18 @@ def is_in(status: JobStatus, group: str) -> bool:
 
 def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
     """How many jobs `is_in` finds for each group."""
-    counts = Counter[str]([one.status for one in statuses])
-    counts["running"] = sum(1 for one in statuses if one.is_running)
-    counts["with_warning"] = sum(one.status == "ok" for one in statuses if one.warning_code is not None)
+    counts = Counter[str]([status.status for status in statuses])
+    counts["running"] = sum(1 for status in statuses if status.is_running)
+    counts["with_warning"] = sum(status.status == "ok" for status in statuses if status.warning_code is not None)
     return counts
 
 
 async def stalled_runs(service: Service, offline: Collection[str]) -> set[str]:
     """The runs that are running only on the machines with the node IDs `offline`, so their state is unknown."""
     stalled, live = set[str](), set[str]()
-    async for one in paced(list(service.open_executions()) if offline else ()):
-        if one.status is Status.RUNNING:
-            (stalled if one.node_id in offline else live).add(one.run_id)
+    async for execution in paced(list(service.open_executions()) if offline else ()):
+        if execution.status is Status.RUNNING:
+            (stalled if execution.node_id in offline else live).add(execution.run_id)
     return stalled - live
 
 
@@ -106,7 +106,7 @@ def state(status: JobStatus) -> str:
         case "acknowledged" if status.overdue_wall_us:
             return "overdue"
         case "acknowledged":
-            return UNREPORTED if all(one.status == UNREPORTED for one in status.problems) else "missed"
+            return UNREPORTED if all(problem.status == UNREPORTED for problem in status.problems) else "missed"
         case "no_report" if status.needs_attention:
             return UNREPORTED
         case "waiting" if status.is_expected_wait:

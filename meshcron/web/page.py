@@ -239,7 +239,7 @@ class Page(Handler):
         """The machines that have not received the last change to their standalone jobs."""
         service = self.context.service
         members = service.cluster.member_views() if service.catalog.holders.by_job else ()
-        return [one.name for one in members if service.cluster.has_definitions(one.node_id) is False]
+        return [member.name for member in members if service.cluster.has_definitions(member.node_id) is False]
 
     def _form_key(self) -> str:
         tickets, caller = self.context.authenticator.tickets, self.auth_result.caller
@@ -248,7 +248,9 @@ class Page(Handler):
     def _frame(self, title: str) -> dict[str, object]:
         """The template variables of the common frame."""
         signed_in = self.may("local")  # the error page for a job token must not describe the cluster
-        attention = Counter[str](one.status for _, one in (self.job_cache.needing_attention() if signed_in else ()))
+        attention = Counter[str](
+            status.status for _, status in (self.job_cache.needing_attention() if signed_in else ())
+        )
         agent, members = (
             self.context.service.cluster.agent_view(),
             self.context.service.cluster.member_views() if signed_in else (),
@@ -263,7 +265,7 @@ class Page(Handler):
             "others": self._others(members),
             "job_errors": self.job_errors,
             "outdated": self._outdated() if signed_in else [],
-            "asleep": {one.name for one in members if one.is_asleep},
+            "asleep": {member.name for member in members if member.is_asleep},
             "has_standalone": bool(self.context.service.catalog.holders.by_job),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
@@ -285,7 +287,9 @@ class Page(Handler):
     def _others(self, members: Sequence[MemberView]) -> list[MemberView]:
         """Other agents that a browser can reach. The open page offers them if its own agent stops responding."""
         asked = self.auth_result.via or self.context.settings.node_id
-        return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
+        return [member for member in members if member.url and member.status == ALIVE and member.node_id != asked][
+            :OTHERS_MAX
+        ]
 
     # Errors
 

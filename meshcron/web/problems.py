@@ -72,7 +72,7 @@ class Problems(Struct, frozen=True):
     @property
     def run_id(self) -> str:
         """The run that Acknowledge names, so that it cannot cover a later run that the user has not seen."""
-        return next((one.run_id for one in self.status.problems if one.run_id), "")
+        return next((problem.run_id for problem in self.status.problems if problem.run_id), "")
 
 
 async def problems_of(service: Service, attributes: JobAttributes, status: JobStatus, now_us: int) -> Problems:
@@ -83,15 +83,15 @@ async def problems_of(service: Service, attributes: JobAttributes, status: JobSt
 
 
 def _failure(service: Service, attributes: JobAttributes, status: JobStatus, now_us: int) -> Failure | None:
-    failures = [one for one in status.problems if one.status in FAILURES]
+    failures = [problem for problem in status.problems if problem.status in FAILURES]
     if not failures:
         return None
-    problem = max(failures, key=lambda one: (not covers(attributes, one), one.index, one.ended_wall_us))
+    problem = max(failures, key=lambda problem: (not covers(attributes, problem), problem.index, problem.ended_wall_us))
     executions, run = _executions(service, problem.run_id), None
-    for some in (executions, [one for one in executions if one.id == problem.execution_id]):
+    for some in (executions, [execution for execution in executions if execution.id == problem.execution_id]):
         if some and (found := run_of(some, now_us)).status in FAILURES:  # the run may go on elsewhere
             run = run or found
-    machines = {one.machine for one in failures if one.machine}
+    machines = {problem.machine for problem in failures if problem.machine}
     is_one_run = run is not None and machines <= set(run.failed_machines)
     return Failure(
         problem,
@@ -115,7 +115,9 @@ async def _miss(service: Service, attributes: JobAttributes, status: JobStatus) 
     has_record = bool(_executions(service, run.run_id))
     last = last_success(service, attributes, next(iter(run.agents), ""), run.run_id, run.due_us)
     is_acknowledged = all(
-        covers(attributes, one) for one in status.problems if (one.run_id, one.kind) == (run.run_id, "missed")
+        covers(attributes, problem)
+        for problem in status.problems
+        if (problem.run_id, problem.kind) == (run.run_id, "missed")
     )
     absent = await absences(service, attributes.job, run.reason, run.agents, run.due_us)
     return Miss(run, has_record, absent, last, is_acknowledged)

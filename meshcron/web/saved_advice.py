@@ -62,7 +62,7 @@ async def _after_save(page: Page, view: JobView) -> list[tuple[str, str, str]]:
         reordered = (page.query.text("reordered") or "").split(",")[:WARNED_MAX]
         found += parent_edits.order_warnings(service, name, list(filter(service.catalog.named, reordered)))
         found += parent_edits.pairings(service, name)
-    return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
+    return [(advice.level, advice.text, advice.remedy_text(name, "form")) for advice in found]
 
 
 def after_toggle(service: Service, url: str, names: Iterable[str]) -> str:
@@ -85,10 +85,12 @@ def _of_toggle(service: Service, name: str) -> list[str]:
         return []
     errors: dict[str, str] = {}
     with Contained(name, errors):
-        passed = [one.message(name, "form") for one in timing.passed_time(service, attrs.job)]
+        passed = [advice.message(name, "form") for advice in timing.passed_time(service, attrs.job)]
         return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) + passed
     return [f"{name}: {not_checked(errors[name])}"]
 
 
 def _of_write(review: Review, job: Job) -> list[Advice]:
-    return [one for one in review.of_write(job) if one.field != "executor"]  # a monitor's page offers the ping URL
+    return [
+        advice for advice in review.of_write(job) if advice.field != "executor"
+    ]  # a monitor's page offers the ping URL

@@ -103,7 +103,9 @@ class Timeline:
         return part(
             "timeline.html",
             self._times,
-            rows=[await self._row(one, window) async for one in paced(chosen) if self._exists(one)],
+            rows=[
+                await self._row(attributes, window) async for attributes in paced(chosen) if self._exists(attributes)
+            ],
             job_count=len(jobs),
             ranges=RANGES,
             asked=asked,
@@ -131,13 +133,13 @@ class Timeline:
         window = self._window(range_key)
         from_us, to_us = window.from_us, window.to_us
         return [
-            one
+            attributes
             async for some in in_slices(jobs)
-            for one in some
-            if one.last_success_wall_us >= from_us
-            or one.last_error_wall_us >= from_us
-            or 0 < (one.next_wall_us or 0) <= to_us
-            or one.open_ids
+            for attributes in some
+            if attributes.last_success_wall_us >= from_us
+            or attributes.last_error_wall_us >= from_us
+            or 0 < (attributes.next_wall_us or 0) <= to_us
+            or attributes.open_ids
         ]
 
     async def _fitting_range(self, jobs: Sequence[JobAttributes]) -> tuple[str, list[JobAttributes]]:
@@ -164,8 +166,8 @@ class Timeline:
         chosen: list[JobAttributes] = []
         for section in sections:
             if room := count - len(chosen):
-                taken = {one.uid for one in chosen}
-                others = [one for one in section if one.uid not in taken] if taken else section
+                taken = {attributes.uid for attributes in chosen}
+                others = [attributes for attributes in section if attributes.uid not in taken] if taken else section
                 chosen += await self._most_informative(others, recovered, room)
         return chosen
 
@@ -179,9 +181,10 @@ class Timeline:
         """
         preferred = {self._service.catalog.uids.get(name) for name in recovered}
         ranks = [
-            ((one.success_count + one.error_count).bit_length() or NO_RUNS) + (0 if one.uid in preferred else NO_RUNS)
+            ((attributes.success_count + attributes.error_count).bit_length() or NO_RUNS)
+            + (0 if attributes.uid in preferred else NO_RUNS)
             async for some in in_slices(jobs)
-            for one in some
+            for attributes in some
         ]
         best = sorted(range(len(jobs)), key=ranks.__getitem__)[:count]
         return [jobs[at] for at in sorted(best)]

@@ -61,8 +61,8 @@ class AuditPage(Page):
             "audit.html",
             "Audit log",
             changes=[
-                (one, instant_us(one.at), sentence(one, self.times()), _values(one))
-                async for one in paced(found[:COUNT])
+                (change, instant_us(change.at), sentence(change, self.times()), _values(change))
+                async for change in paced(found[:COUNT])
             ],
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked={key: self.query.text(key) or "" for key in ("name", "who")},
@@ -110,7 +110,9 @@ class ChangesPage(Page):
         self.show_page(
             "changes.html",
             "Recently deleted" if asked["action"] == "delete" else "Changes",
-            changes=[(one, instant_us(one.at), difference_html(one.values)) async for one in paced(found[:COUNT])],
+            changes=[
+                (change, instant_us(change.at), difference_html(change.values)) async for change in paced(found[:COUNT])
+            ],
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked=asked,
             exists=service.job_uid,

@@ -69,9 +69,10 @@ class CalendarsPage(Page):
     ) -> None:
         today = moment_of(self.context.wall_clock_us() // SECOND_US).date().isoformat()
         users = self.context.calendars.users()
-        known: list[Any] = [calendar_json(one, users) for one in self.context.calendars.all()]
+        known: list[Any] = [calendar_json(calendar, users) for calendar in self.context.calendars.all()]
         found = [
-            ShownCalendar(one["name"], len(one["days"]), _upcoming(one["days"], today), one["jobs"]) for one in known
+            ShownCalendar(calendar["name"], len(calendar["days"]), _upcoming(calendar["days"], today), calendar["jobs"])
+            for calendar in known
         ]
         self.show_page("calendars.html", "Calendars", known=found, form=FormFields(texts, wrong), warnings=warnings)
 

@@ -44,15 +44,15 @@ def _content(content: Schema) -> Markup:
     """The type of a body. Its media type is named unless it is JSON."""
     return _either(
         [
-            join(_type(one["schema"]), "" if media == "application/json" else f" as {media}", _meaning(one["schema"]))
-            for media, one in content.items()
+            join(_type(body["schema"]), "" if media == "application/json" else f" as {media}", _meaning(body["schema"]))
+            for media, body in content.items()
         ]
     )
 
 
 def _meaning(schema: Schema) -> Markup:
     choices = (schema, *schema.get("anyOf", ()))
-    return join(join(" ", tag("small", one["description"])) for one in choices if "description" in one)
+    return join(join(" ", tag("small", choice["description"])) for choice in choices if "description" in choice)
 
 
 def _type(schema: Schema) -> Markup:
@@ -62,7 +62,7 @@ def _type(schema: Schema) -> Markup:
             name = reference.rpartition("/")[2]
             return tag("a", name, href=f"#{name}")
         case {"anyOf": choices}:
-            return _either([_type(one) for one in choices])
+            return _either([_type(choice) for choice in choices])
         case {"enum": words}:
             return tag("code", " | ".join(words))
         case {"items": item}:
@@ -78,4 +78,4 @@ def _type(schema: Schema) -> Markup:
 
 
 def _either(choices: list[Markup]) -> Markup:
-    return join(join(" or " if at else "", one) for at, one in enumerate(choices))
+    return join(join(" or " if at else "", choice) for at, choice in enumerate(choices))

@@ -190,9 +190,9 @@ class JobForm(Page):
         service, protocol = self.context.service, self._protocol()
         if protocol < Change.COMPOSE_PROJECTS:
             return job.container
-        theirs = {one.name for one in fitting(job.tags, service.cluster.member_views())}
+        theirs = {member.name for member in fitting(job.tags, service.cluster.member_views())}
         return stored_name(
-            job.container, [one for one in await service.containers() if one.machine in theirs], protocol
+            job.container, [machine for machine in await service.containers() if machine.machine in theirs], protocol
         )
 
     def _protocol(self) -> int:
@@ -351,7 +351,7 @@ class JobForm(Page):
             errors.setdefault("tags", error)
         if placement and matching and texts[ON] == UNANSWERED:
             placement = "Matching machines"
-        online = [(one, one in matching) for one in members if one.status == ALIVE]
+        online = [(member, member in matching) for member in members if member.status == ALIVE]
         online.sort(key=lambda pair: not pair[1])
         zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None
         times = Times(self.context.wall_clock_us(), zone)

@@ -137,11 +137,11 @@ class RunSearch:
         }
         filters = {key: value for key, value in given.items() if value}
         sources = [filters | {"status": Status(result)} for result in sorted(selected.results)] or [filters]
-        executions = merge(*map(self._executions, sources), key=lambda one: -one.scheduled_wall_us)
-        for _, tick in groupby(executions, key=lambda one: one.scheduled_wall_us):
+        executions = merge(*map(self._executions, sources), key=lambda execution: -execution.scheduled_wall_us)
+        for _, tick in groupby(executions, key=lambda execution: execution.scheduled_wall_us):
             runs: dict[str, list[Execution]] = {}
-            for one in tick:
-                runs.setdefault(one.run_id, []).append(one)
+            for execution in tick:
+                runs.setdefault(execution.run_id, []).append(execution)
             yield from runs.values()
 
     def _executions(self, filters: Mapping[str, object]) -> Iterator[Execution]:
@@ -154,7 +154,7 @@ class RunSearch:
     def _is_routine(self, name: str, run: list[Execution]) -> bool:
         """Whether this is a successful run of a job that runs every few minutes."""
         attributes = self._service.catalog.named(name)
-        succeeded = all(one.status is Status.SUCCESS for one in run)
+        succeeded = all(execution.status is Status.SUCCESS for execution in run)
         if succeeded and attributes is not None:
             with Contained(name, self._errors):
                 return self._job_cache.is_frequent(attributes.job)
@@ -228,19 +228,33 @@ def _midnight(text: str, parameter: str, times: Times, days_later: int = 0) -> i
 
 def chart(counts: Sequence[Count], window: Window, asked: Mapping[str, object], times: Times) -> Markup:
     """Draws a bar for each half hour, with failures on top. A bar links to its runs, and keeps the filters `asked`."""
-    top = max((one.success + one.skipped + one.resolved + one.failed for one in counts), default=0) or 1
+    top = (
+        max(
+            (interval.success + interval.skipped + interval.resolved + interval.failed for interval in counts),
+            default=0,
+        )
+        or 1
+    )
     width = window.wide(HALF_HOUR_US) - 0.3
     marks = []
-    for one in counts:
-        half = one.from_us // HALF_HOUR_US
-        x, y = max(0, window.at(one.from_us)) + 0.15, float(CHART_HEIGHT)
+    for interval in counts:
+        half = interval.from_us // HALF_HOUR_US
+        x, y = max(0, window.at(interval.from_us)) + 0.15, float(CHART_HEIGHT)
         shapes = [rect("picked" if half == asked["at"] else "hit", x, 0, width, CHART_HEIGHT)]
-        for kind, number in {"ok": one.success, "off": one.skipped, "warn": one.resolved, "act": one.failed}.items():
+        for kind, number in {
+            "ok": interval.success,
+            "off": interval.skipped,
+            "warn": interval.resolved,
+            "act": interval.failed,
+        }.items():
             if number:
                 height = max(4.0, (CHART_HEIGHT - 12) * number / top)
                 y -= height
                 shapes.append(rect(kind, x, y, width, height))
-        title = f"{times.clock(one.from_us)}: {one.success} succeeded, {one.failed + one.resolved} failed"
+        title = (
+            f"{times.clock(interval.from_us)}: "
+            f"{interval.success} succeeded, {interval.failed + interval.resolved} failed"
+        )
         marks.append(tag("a", tag("title", title), shapes, href=links.page_url("history", **{**asked, "at": half})))
     quarters = range(window.from_us, window.to_us - 3 * HOUR_US, HALF_HOUR_US // 2)
     hours = [at_us for at_us in quarters if (local := times.local(at_us)).hour % 4 == local.minute == 0]

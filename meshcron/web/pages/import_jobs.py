@@ -33,7 +33,8 @@ class ImportPage(Page):
         """The empty form."""
         settings = self.context.settings
         attributes = next(
-            (one.facts for one in self.context.service.cluster.member_views() if one.name == settings.agent), {}
+            (member.facts for member in self.context.service.cluster.member_views() if member.name == settings.agent),
+            {},
         )
         given = {
             "agent": settings.agent,
@@ -102,7 +103,9 @@ class ImportPage(Page):
         recommends_standalone: bool = False,
     ) -> None:
         remarks = [line.remarks for line in lines if line.body]
-        shared = [one for one in remarks[0] if all(one in other for other in remarks)] if len(remarks) > 1 else []
+        shared = (
+            [remark for remark in remarks[0] if all(remark in other for other in remarks)] if len(remarks) > 1 else []
+        )
         self.show_page(
             "import.html",
             "Import a crontab",

@@ -189,7 +189,9 @@ class JobPage(Page):
         is_running = self.context.service.job_status(self._attributes(name)) == "running"
         warning = "The job is running. Deleting it does not kill that run." if is_running else ""
         offline = self.context.service.offline()
-        if away := [one.name for one in self.context.service.catalog.holders.of(view.uid) if one.node_id in offline]:
+        if away := [
+            holder.name for holder in self.context.service.catalog.holders.of(view.uid) if holder.node_id in offline
+        ]:
             warning = f"Offline machines keep running the job until they are back: {where.named(away)}. {warning}"
         self.confirm(f"Delete the job {name}?", DELETION, "Delete", links.job_url(name), {"do": "delete"}, warning)
 
@@ -200,13 +202,13 @@ class JobPage(Page):
             return Markup()
         jobs, nodes = [self._attributes(name) for name in found.jobs], {}
         statuses = await job_status.of_all(self.job_cache.statuses(times.now_us), jobs)
-        for one in jobs:
-            status, ended_us = statuses[one.uid], last_end_us(one)
+        for attributes in jobs:
+            status, ended_us = statuses[attributes.uid], last_end_us(attributes)
             is_result = job_status.state(status) in {"ok", *FAILURES}
             result = join(
                 job_status.label(status), " ", tag("small", times.when(ended_us)) if ended_us and is_result else ""
             )
-            nodes[one.job.name] = chain.Node(result, links.job_url(one.job.name))
+            nodes[attributes.job.name] = chain.Node(result, links.job_url(attributes.job.name))
         return chain.graph(found, nodes)
 
     def _attributes(self, name: str) -> JobAttributes:

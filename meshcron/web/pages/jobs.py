@@ -232,7 +232,7 @@ class JobsPage(Page):
     def _leader_has_this_version(self) -> bool:
         """The leader handles the form, and an older one refuses the group actions on this page."""
         cluster = self.context.service.cluster
-        return all(one.version == cluster.agent_view().version for one in cluster.member_views() if one.leader)
+        return all(member.version == cluster.agent_view().version for member in cluster.member_views() if member.leader)
 
     async def _matching(
         self, jobs: Sequence[JobAttributes], tag: str, search: str
@@ -266,13 +266,15 @@ class JobsPage(Page):
     ) -> list[JobAttributes]:
         """Jobs without a value come last in both directions. Jobs with equal values keep their order."""
         keys: dict[str, Callable[[JobAttributes], Any]] = {
-            "name": lambda one: one.job.name,
-            "status": lambda one: 1 + RANKS[statuses[one.uid].status],
-            "schedule": lambda one: self._schedule(one.job),
-            "machines": lambda one: where.wanted(one.job),
-            "duration": lambda one: usual_us(self._runs(one, now_us)),
-            "last": lambda one: -last_end_us(one),
-            "next": lambda one: self._next_us(one, now_us) if len(jobs) <= JOBS_MAX else one.next_wall_us,
+            "name": lambda attributes: attributes.job.name,
+            "status": lambda attributes: 1 + RANKS[statuses[attributes.uid].status],
+            "schedule": lambda attributes: self._schedule(attributes.job),
+            "machines": lambda attributes: where.wanted(attributes.job),
+            "duration": lambda attributes: usual_us(self._runs(attributes, now_us)),
+            "last": lambda attributes: -last_end_us(attributes),
+            "next": lambda attributes: (
+                self._next_us(attributes, now_us) if len(jobs) <= JOBS_MAX else attributes.next_wall_us
+            ),
         }
         key = keys[sort.removeprefix("-")]
         values: dict[int, Any] = {}
@@ -280,9 +282,9 @@ class JobsPage(Page):
             values[listed.uid] = None
             with Contained(listed.job.name):
                 values[listed.uid] = key(listed)
-        known = [one for one in jobs if values[one.uid]]
-        known.sort(key=lambda one: values[one.uid], reverse=sort.startswith("-"))
-        return known + [one for one in jobs if not values[one.uid]]
+        known = [attributes for attributes in jobs if values[attributes.uid]]
+        known.sort(key=lambda attributes: values[attributes.uid], reverse=sort.startswith("-"))
+        return known + [attributes for attributes in jobs if not values[attributes.uid]]
 
     def _row(
         self,
@@ -340,4 +342,4 @@ def _offered_sorts(job_count: int) -> set[str]:
 def _by_error(jobs: Sequence[JobAttributes], failed: Sequence[FailedJob]) -> Sequence[JobAttributes]:
     """Jobs in no group come first, then the groups from the smallest: the Overview has no room for those."""
     ranks = {name: rank for rank, group in enumerate(reversed(groups_of(failed)), 1) for name in group.jobs}
-    return sorted(jobs, key=lambda one: ranks.get(one.job.name, 0)) if ranks else jobs
+    return sorted(jobs, key=lambda attributes: ranks.get(attributes.job.name, 0)) if ranks else jobs

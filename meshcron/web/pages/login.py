@@ -299,5 +299,7 @@ class LoginLinks(TokenKeeper):
 
     def _link(self, path: str, valid_seconds: int) -> LoginLink:
         settings, members = self.context.settings, self.context.service.cluster.member_views()
-        page_url = settings.public_url or next((one.url for one in members if one.node_id == settings.node_id), "")
+        page_url = settings.public_url or next(
+            (member.url for member in members if member.node_id == settings.node_id), ""
+        )
         return {"path": path, "valid_seconds": valid_seconds, "page_url": page_url}

@@ -53,9 +53,10 @@ class MachinePage(Page):
         service, now_us, member = self.context.service, self.context.wall_clock_us(), self._member(name)
         attributes = host_tag(member) | member.facts
         matching = [
-            one
-            async for one in paced(self.job_cache.jobs())
-            if not one.job.is_monitor and has_tags(without_counts(one.job.tags), member.tags, attributes)
+            job_attributes
+            async for job_attributes in paced(self.job_cache.jobs())
+            if not job_attributes.job.is_monitor
+            and has_tags(without_counts(job_attributes.job.tags), member.tags, attributes)
         ]
         notes, statuses = MachineNotes(service), self.job_cache.statuses(now_us)
         search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us, self.job_errors)
@@ -68,7 +69,10 @@ class MachinePage(Page):
             own_tag=_own_tag(member),
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
-            jobs=[self._job(one, name, statuses, notes, now_us) async for one in paced(matching[:JOBS_SHOWN])],
+            jobs=[
+                self._job(job_attributes, name, statuses, notes, now_us)
+                async for job_attributes in paced(matching[:JOBS_SHOWN])
+            ],
             offline_ids=service.offline(),
             job_count=len(matching),
             listed=await search.page(RUNS_SHOWN),
@@ -105,7 +109,7 @@ class MachinePage(Page):
                     "It gets no new runs and leaves the cluster permanently. If it is a voter, another machine takes "
                     "its place. To join again, it needs an empty data directory."
                 )
-                if any(member.name == one.name for uid in holders.by_job for one in holders.of(uid)):
+                if any(member.name == holder.name for uid in holders.by_job for holder in holders.of(uid)):
                     effect += " While it is cut off, it keeps running its standalone jobs: stop its agent."
                 self.confirm(f"Remove {name}?", effect, "Remove", links.machine_url(name), {"do": "remove"})
             case "remove":
@@ -126,7 +130,7 @@ class MachinePage(Page):
             self.go(links.machine_url(name))
 
     def _member(self, name: str) -> MemberView:
-        found = next((one for one in self.context.service.cluster.member_views() if one.name == name), None)
+        found = next((member for member in self.context.service.cluster.member_views() if member.name == name), None)
         if found is None:
             raise NotFound("machine", name)
         return found
@@ -141,7 +145,9 @@ class MachinePage(Page):
             last = (
                 job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
             )
-            note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
+            note = next(
+                (note for note in notes.of(attributes.uid) if note.machine == machine and note.kind in NOTED), None
+            )
             schedule = schedule_words(job_cache.ahead(job, 0).words, job)
             return MachineJob(job, statuses.compute(attributes), schedule, where.wanted(job), last, note)
         statuses.errors |= self.job_errors

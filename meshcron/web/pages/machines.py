@@ -69,9 +69,13 @@ class MachinesPage(Page):
             members=members,
             problem=problem,
             ring=ring(members),
-            skewed=[one for one in members if one.status != FAILED and abs(one.clock_skew_ms) > SKEW_MS_SHOWN],
-            invitations=[one for one in issued if one.state(agent.fingerprint, times.now_us) == "open"],
-            activity={one.name: self._row(one, window, times) async for one in paced(members)},
+            skewed=[
+                member for member in members if member.status != FAILED and abs(member.clock_skew_ms) > SKEW_MS_SHOWN
+            ],
+            invitations=[
+                invitation for invitation in issued if invitation.state(agent.fingerprint, times.now_us) == "open"
+            ],
+            activity={member.name: self._row(member, window, times) async for member in paced(members)},
             axis=day.axis(times, window),
             grid=day.grid(times, window),
             **words,
@@ -106,20 +110,23 @@ class MachinesPage(Page):
         """The runs that were long, failed or were killed on a machine, newest first."""
         service = self.context.service
         since = {"agent": machine, "since_wall_us": now_us - DAY_US}
-        newest = {one.id: one for one in service.history(filters=since, limit=NEWEST_MAX)}
+        newest = {execution.id: execution for execution in service.history(filters=since, limit=NEWEST_MAX)}
         found = dict(newest)
         for status in MARKED:
             marked = service.history(filters=since | {"status": Status(status)}, limit=NEWEST_MAX)
-            found |= {one.id: one for one in marked}
+            found |= {execution.id: execution for execution in marked}
         runs = []
-        ordered = sorted(found.values(), key=lambda one: (-one.scheduled_wall_us, one.run_id))
-        for _, group in groupby(ordered, key=lambda one: one.run_id):
+        ordered = sorted(found.values(), key=lambda execution: (-execution.scheduled_wall_us, execution.run_id))
+        for _, group in groupby(ordered, key=lambda execution: execution.run_id):
             executions: Sequence[Execution] = list(group)
-            is_long, name = any(_is_long(one, now_us) for one in executions), service.job_name(executions[0].uid)
-            if not is_long and all(one.status not in MARKED for one in executions):
+            is_long, name = (
+                any(_is_long(execution, now_us) for execution in executions),
+                service.job_name(executions[0].uid),
+            )
+            if not is_long and all(execution.status not in MARKED for execution in executions):
                 continue
             with self.contained(name):
-                if any(one.id not in newest for one in executions) and self._is_retried(name):
+                if any(execution.id not in newest for execution in executions) and self._is_retried(name):
                     executions = self.job_cache.whole_run(executions, machine)
                 run = run_of(executions, now_us)
                 if is_long or run.status in MARKED:
@@ -131,8 +138,11 @@ class MachinesPage(Page):
         return facts is not None and (facts.job.retries > 0 or facts.job.on_lost == "rerun")
 
 
-def _is_long(one: Execution, now_us: int) -> bool:
-    return bool(one.started_wall_us) and (one.finished_wall_us or now_us) - one.started_wall_us >= LONG_US
+def _is_long(execution: Execution, now_us: int) -> bool:
+    return (
+        bool(execution.started_wall_us)
+        and (execution.finished_wall_us or now_us) - execution.started_wall_us >= LONG_US
+    )
 
 
 def summary(
@@ -193,9 +203,9 @@ def machine_states(service: Service, now_us: int) -> dict[str, object]:
     """The variables of machine_state.html."""
     members = service.cluster.member_views()
     return {
-        "offline": {one.name for one in members if one.status == FAILED},
-        "leaving": {one.name for one in members if one.status not in {ALIVE, FAILED}},
-        "paused": {one.name for one in members if pauses_of(service, one, now_us)},
+        "offline": {member.name for member in members if member.status == FAILED},
+        "leaving": {member.name for member in members if member.status not in {ALIVE, FAILED}},
+        "paused": {member.name for member in members if pauses_of(service, member, now_us)},
     }
 
 
@@ -207,15 +217,15 @@ def host_tag(member: MemberView) -> dict[str, str]:
 def pauses_of(service: Service, member: MemberView, now_us: int) -> list[Paused]:
     """The active pauses of tags that select a machine."""
     attributes = host_tag(member) | member.facts
-    return [one for one in service.pauses()[1] if one.covers(now_us) and one.selects(member.tags, attributes)]
+    return [pause for pause in service.pauses()[1] if pause.covers(now_us) and pause.selects(member.tags, attributes)]
 
 
 def ring(members: Sequence[MemberView]) -> Markup:
     """Draws each machine as an arc of a ring, with the leader on top. Voters have a wider arc than the others."""
-    ordered = sorted(members, key=lambda one: (not one.leader, not one.voter))
-    has_labels = len(members) <= LABELS_MAX and all(len(one.name) <= LABEL_CHARS_MAX for one in members)
-    online = f"{sum(one.status != FAILED for one in members)} of {len(members)}"
-    marks = [_arc(one, at, len(ordered), has_label=has_labels) for at, one in enumerate(ordered)]
+    ordered = sorted(members, key=lambda member: (not member.leader, not member.voter))
+    has_labels = len(members) <= LABELS_MAX and all(len(member.name) <= LABEL_CHARS_MAX for member in members)
+    online = f"{sum(member.status != FAILED for member in members)} of {len(members)}"
+    marks = [_arc(member, at, len(ordered), has_label=has_labels) for at, member in enumerate(ordered)]
     marks.append(_label("big", WIDTH / 2, HEIGHT / 2, "middle", online))
     marks.append(_label("", WIDTH / 2, HEIGHT / 2 + 19, "middle", "online"))
     return tag("svg", marks, class_="ring", viewBox=f"0 0 {WIDTH} {HEIGHT}", role="img", aria_label=f"{online} online")

@@ -190,15 +190,15 @@ def _settings(receiver: Receiver) -> dict[str, str]:
 
 
 def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receivers: Receivers) -> ShownReceiver:
-    own = [one for one in deliveries if one.receiver == name]
+    own = [delivery for delivery in deliveries if delivery.receiver == name]
     summary = [f"a summary at {receiver.digest} {receiver.timezone or 'UTC'}"] if receiver.digest else []
-    events = [EVENTS[one] for one in receiver.on] + summary
+    events = [EVENTS[event] for event in receiver.on] + summary
     return ShownReceiver(
         name=name,
         address=redacted_address(receiver) if receiver.to else "the owner of each job",
         events=", ".join(events) + ("" if receiver.every_job else " (only of jobs that name it)"),
         last=last_delivery(own),
-        waiting=sum(one.waiting for one in own),
+        waiting=sum(delivery.waiting for delivery in own),
         warnings=receivers.warnings(name, receiver),
         settings=_settings(receiver),
     )

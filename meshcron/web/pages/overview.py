@@ -134,7 +134,7 @@ class OverviewPage(Page):
         members = service.cluster.member_views()
         whole, tags = service.pauses()
         voters = [member for member in members if member.voter]
-        is_at_quorum = sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters)
+        is_at_quorum = sum(voter.status == ALIVE for voter in voters) == len(voters) // 2 + 1 < len(voters)
         rollback = service.catalog.rollback
         self.show_page(
             "overview.html",
@@ -147,12 +147,14 @@ class OverviewPage(Page):
             pausing_failures=pausing_failures,
             is_at_quorum=is_at_quorum and service.cluster.agent_view().ledger != "etcd",
             why_not=(why_not := service.cluster.why_not_ready()),
-            local_jobs=[one for one in service.cluster.local_jobs() if not one.job.disabled] if why_not else [],
+            local_jobs=[local_job for local_job in service.cluster.local_jobs() if not local_job.job.disabled]
+            if why_not
+            else [],
             names_max=NAMES_MAX,
             runs_max=RUNS_MAX,
-            has_group_actions=all(one.protocol >= Change.RERUNS for one in members if one.leader),
+            has_group_actions=all(member.protocol >= Change.RERUNS for member in members if member.leader),
             local_shown=FAILING_MAX,
-            paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
+            paused=[pause for pause in [whole, *tags] if pause and pause.covers(self.context.wall_clock_us())],
             failing_receivers=list(failing_receivers(service.catalog.deliveries())),
             rollback=rollback if rollback and rollback.warns_at(self.context.wall_clock_us()) else None,
             where=where,
@@ -188,9 +190,9 @@ class OverviewPage(Page):
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         offline = service.offline()
-        running = [one for one in service.open_executions() if one.status is Status.RUNNING]
-        running.sort(key=lambda one: (one.node_id not in offline, one.started_wall_us))
-        shown = [self._running(one, one.node_id in offline, now_us) for one in running[:LISTED_MAX]]
+        running = [execution for execution in service.open_executions() if execution.status is Status.RUNNING]
+        running.sort(key=lambda execution: (execution.node_id not in offline, execution.started_wall_us))
+        shown = [self._running(execution, execution.node_id in offline, now_us) for execution in running[:LISTED_MAX]]
         troubled = [attributes for attributes, _ in job_cache.needing_attention()]
         statuses = job_cache.statuses(now_us)
         statuses.errors |= self.job_errors
@@ -198,10 +200,12 @@ class OverviewPage(Page):
         if statuses.errors:
             known = {attributes.uid for attributes in troubled}
             troubled += [listed for listed in jobs if listed.job.name in statuses.errors and listed.uid not in known]
-        groups = (await job_cache.groups.of((one, by_uid[one.uid]) for one in troubled))[:FAILING_MAX]
+        groups = (await job_cache.groups.of((attributes, by_uid[attributes.uid]) for attributes in troubled))[
+            :FAILING_MAX
+        ]
         attention = await self._attention(troubled, groups, by_uid, now_us)
         urgent = urgent_jobs(jobs, by_uid)
-        warned = [one for one in urgent if by_uid[one.uid].is_warning]
+        warned = [attributes for attributes in urgent if by_uid[attributes.uid].is_warning]
         blocked = await self._blocked(warned, by_uid, now_us)
         upcoming, hides_frequent = await _upcoming(job_cache, now_us, self.job_errors)
         recovered = await self._recovered(by_uid, now_us)
@@ -211,7 +215,7 @@ class OverviewPage(Page):
             job_count=len(jobs),
             attention_count=len(troubled),
             counts=count_groups(by_uid.values()),
-            warnings=Counter(by_uid[one.uid].status for one in warned),
+            warnings=Counter(by_uid[attributes.uid].status for attributes in warned),
             groups=groups,
             attention=attention,
             blocked=blocked,
@@ -232,13 +236,13 @@ class OverviewPage(Page):
     ) -> dict[str, list[Problems]]:
         found: dict[str, list[Problems]] = {"failed": []} if groups else {}
         in_groups = {name for group in groups for name in group.jobs}
-        async for one in paced(one for one in jobs if one.job.name not in in_groups):
-            status = statuses[one.uid]
+        async for attributes in paced(attributes for attributes in jobs if attributes.job.name not in in_groups):
+            status = statuses[attributes.uid]
             room = FAILING_MAX - len(groups) if status.status == "failed" else FAILING_MAX
             if status.needs_attention and len(some := found.setdefault(status.status, [])) < room:
-                problems = Problems(one, status, None, None)
-                with self.contained(one.job.name):
-                    problems = await problems_of(self.context.service, one, status, now_us)
+                problems = Problems(attributes, status, None, None)
+                with self.contained(attributes.job.name):
+                    problems = await problems_of(self.context.service, attributes, status, now_us)
                 some.append(problems)
         return found
 
@@ -247,11 +251,11 @@ class OverviewPage(Page):
     ) -> dict[str, list[Blocked]]:
         found: dict[str, list[Blocked]] = {}
         async for chunk in in_slices(warned):
-            for one in chunk:
-                status = statuses[one.uid]
+            for attributes in chunk:
+                status = statuses[attributes.uid]
                 if not status.needs_attention and len(some := found.setdefault(status.status, [])) < LISTED_MAX:
-                    with self.contained(one.job.name):
-                        some.append(Blocked(one.job, status, self._wait_reason(one, now_us)))
+                    with self.contained(attributes.job.name):
+                        some.append(Blocked(attributes.job, status, self._wait_reason(attributes, now_us)))
         return found
 
     def _wait_reason(self, attributes: JobAttributes, now_us: int) -> str:
@@ -259,35 +263,36 @@ class OverviewPage(Page):
         reason = service.wait_reason(attributes.uid)
         if not reason and attributes.open_ids and service.catalog.named(attributes.job.name):
             parts = (run.decisive_part for run in self.job_cache.runs(attributes, now_us) if run.status == "waiting")
-            reason = next((one.last_line for one in parts if not one.awaits_agent), "")
+            reason = next((part.last_line for part in parts if not part.awaits_agent), "")
         return reason
 
-    def _running(self, one: Execution, is_offline: bool, now_us: int) -> Running:
-        name = self.context.service.job_name(one.uid)
+    def _running(self, execution: Execution, is_offline: bool, now_us: int) -> Running:
+        name = self.context.service.job_name(execution.uid)
         attributes = self.context.service.catalog.named(name)
         usual = 0
         if attributes:
             with self.contained(name):
                 usual = usual_us(self.job_cache.runs(attributes, now_us))
-        return Running(name, one, usual, is_offline)
+        return Running(name, execution, usual, is_offline)
 
     async def _recovered(self, statuses: Mapping[int, JobStatus], now_us: int) -> set[str]:
         """The jobs that failed in the last 24 hours and whose last run succeeded. A retried attempt does not count."""
         service, job_cache, names = self.context.service, self.job_cache, set[str]()
         async for status in paced(FAILURES):
             filters = {"status": Status(status), "since_wall_us": now_us - DAY_US}
-            async for one in paced(service.history(filters=filters, limit=FAILURES_READ_MAX)):
-                found = service.catalog.named(service.job_name(one.uid))
-                if not found or not found.error_count or found.job.name in names or one.is_backfill:
+            async for execution in paced(service.history(filters=filters, limit=FAILURES_READ_MAX)):
+                found = service.catalog.named(service.job_name(execution.uid))
+                if not found or not found.error_count or found.job.name in names or execution.is_backfill:
                     continue
                 current = statuses.get(found.uid)
                 with self.contained(found.job.name):
                     if (
                         current
                         and current.result == "success"
-                        and found.last_success_wall_us > one.scheduled_wall_us  # `overdue_after` may only tolerate it
+                        and found.last_success_wall_us
+                        > execution.scheduled_wall_us  # `overdue_after` may only tolerate it
                         and not (current.problems or current.overdue_wall_us or current.error)
-                        and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
+                        and run_of(job_cache.whole_run([execution]), now_us).status in FAILURES
                     ):
                         names.add(found.job.name)
         return names
@@ -323,7 +328,9 @@ class UpcomingPage(Page):
         )
 
     def _followers(self, view: JobView) -> list[str]:
-        return [one.job.name for one in islice(descendants(self.context.service, view, "any"), FOLLOWERS_MAX)]
+        return [
+            descendant.job.name for descendant in islice(descendants(self.context.service, view, "any"), FOLLOWERS_MAX)
+        ]
 
 
 async def _upcoming(job_cache: JobCache, now_us: int, errors: dict[str, str]) -> tuple[list[Tick], bool]:

@@ -177,15 +177,19 @@ class RunPage(Page):
         if not (index := index_of_manual_run(run_id)) or not self.caller.may(AuditPage.NEEDS["GET"]):
             return None
         records = self.context.service.tables.audit(index + 1, 1)
-        return next((entry_of(one) for one in records if one.index == index), None)
+        return next((entry_of(record) for record in records if record.index == index), None)
 
     def _confirm_kill(self, run_id: str) -> None:
         service = self.context.service
         executions, offline = service.run(run_id), service.offline()
         name = self._job_name(executions)
-        started = [one for one in executions if not one.status.final and not (one.awaits_agent or one.awaits_condition)]
-        reachable = sorted({one.agent for one in started if one.node_id not in offline})
-        unreachable = sorted({one.agent for one in started if one.node_id in offline})
+        started = [
+            execution
+            for execution in executions
+            if not execution.status.final and not (execution.awaits_agent or execution.awaits_condition)
+        ]
+        reachable = sorted({execution.agent for execution in started if execution.node_id not in offline})
+        unreachable = sorted({execution.agent for execution in started if execution.node_id in offline})
         effect = "Anything that has not started yet is cancelled, including retries."
         if reachable:
             effect = f"Its processes on {', '.join(reachable)} get SIGTERM, then SIGKILL if they do not exit. {effect}"
@@ -201,7 +205,7 @@ class RunPage(Page):
     async def _kill(self, run_id: str) -> None:
         service = self.context.service
         executions = service.run(run_id)
-        if executions and not service.run_goes_on(run_id) and all(one.status.final for one in executions):
+        if executions and not service.run_goes_on(run_id) and all(execution.status.final for execution in executions):
             raise Conflict("", "the run ended before it could be killed")
         await kill_run(service, self.caller, run_id)
         name = self._job_name(executions)
@@ -270,8 +274,10 @@ def _lines(text: str) -> list[Markup]:
 
 def _is_kill_pending(executions: Sequence[Execution], offline: Container[str]) -> bool:
     """Whether the whole run is to be killed, and an offline machine has yet to receive that order."""
-    unfinished = [one for one in executions if not one.status.final]
-    return all(one.stop == "kill" for one in unfinished) and any(one.node_id in offline for one in unfinished)
+    unfinished = [execution for execution in executions if not execution.status.final]
+    return all(execution.stop == "kill" for execution in unfinished) and any(
+        execution.node_id in offline for execution in unfinished
+    )
 
 
 def _summary(run_id: str, executions: Sequence[Execution], recent: Sequence[RunSummary], now_us: int) -> RunSummary:
@@ -285,7 +291,7 @@ def _summary(run_id: str, executions: Sequence[Execution], recent: Sequence[RunS
 def machines_to_retry(run: RunSummary) -> list[str]:
     """The machines on which a run failed, if it ran on others too. Otherwise running it again does the same."""
     machines = unfinished_machines(run)
-    return machines if len(machines) < len({*machines, *(one.agent for one in run.last_attempts)}) else []
+    return machines if len(machines) < len({*machines, *(part.agent for part in run.last_attempts)}) else []
 
 
 def _variables(executions: Sequence[Execution]) -> list[str]:

@@ -109,7 +109,7 @@ class SettingsPage(Page):
         token = next((token for token in self.context.service.catalog.tokens() if token.id == token_id), None)
         if token is None:
             raise NotFound("token", token_id)
-        devices = [one.id for one in self.context.service.catalog.tokens() if one.parent == token.sha256]
+        devices = [child.id for child in self.context.service.catalog.tokens() if child.parent == token.sha256]
         if token.parent:
             kind, effect, warning = "device", "It is signed out immediately.", "You are using this device."
         else:
@@ -196,16 +196,21 @@ class SettingsPage(Page):
         known, members, users = service.catalog.tokens(), service.cluster.member_views(), self.context.secrets.users()
         names = {member.node_id: member.name for member in members}
         parents = {
-            one.sha256: f"local token of {names[one.node_id]}" if one.node_id in names else one.name for one in known
+            token.sha256: f"local token of {names[token.node_id]}" if token.node_id in names else token.name
+            for token in known
         }
         now_us = self.context.wall_clock_us()
         variables: Mapping[str, object] = {
             "receivers": notify.listed(self.context, self.query.text("added") or ""),
-            "secrets": [(one.name, secret_of(one), users.get(one.name, ())) for one in self.context.secrets.all()],
+            "secrets": [
+                (secret.name, secret_of(secret), users.get(secret.name, ())) for secret in self.context.secrets.all()
+            ],
             "secret_form": FormFields({"secret": "", "value": ""}, {}),
             "tokens": [token for token in known if not token.node_id and not token.parent],
             "devices": [
-                (one, parents.get(one.parent, "")) for one in known if one.parent and one.expires_wall_us > now_us
+                (token, parents.get(token.parent, ""))
+                for token in known
+                if token.parent and token.expires_wall_us > now_us
             ],
             "own_id": self.caller.token_id,
             "job_names": self.context.tokens.job_names,

@@ -49,7 +49,9 @@ def graph(chain: Chain, nodes: Mapping[str, Node]) -> Markup:
     if len(chain.jobs) == 1:
         return Markup()
     jobs, current = {name: view.job for name, view in chain.jobs.items()}, next(iter(chain.jobs))
-    stages, sources = layout({name: [one for one in job.parent_jobs if one in jobs] for name, job in jobs.items()})
+    stages, sources = layout(
+        {name: [parent for parent in job.parent_jobs if parent in jobs] for name, job in jobs.items()}
+    )
     parts = []
     for before, stage in pairwise([[], *stages]):
         boxes = [
@@ -83,7 +85,7 @@ def layout(parents: Mapping[str, Sequence[str]]) -> tuple[list[list[Cell]], dict
                 sources[stage[-1]], previous = [previous], stage[-1]
             sources[Cell(name)].append(previous)
     for before, stage in pairwise(stages):  # a cell near its sources crosses few edges
-        places = {cell: mean([before.index(one) for one in sources[cell]] or [len(before)]) for cell in stage}
+        places = {cell: mean([before.index(source) for source in sources[cell]] or [len(before)]) for cell in stage}
         stage.sort(key=places.__getitem__)
     return stages, sources
 

@@ -123,7 +123,7 @@ def _chart(
     def y(value: float) -> float:
         return height - height * value / high
 
-    step = next((each for each in measure.steps if high / each <= LINES_MAX), high)
+    step = next((step for step in measure.steps if high / step <= LINES_MAX), high)
     lines = [step * (at + 1) for at in range(int(high / step))]
     behind = [
         join(line("", 0, y(at), 100, y(at)), label("", 0, y(at) - 4, measure.label(int(at))) if at != limit_us else "")

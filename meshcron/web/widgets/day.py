@@ -160,7 +160,7 @@ def _successes(found: Iterable[Mark], window: Window) -> Iterator[tuple[str, flo
 def _warnings(runs: Sequence[RunSummary], window: Window, times: Times, close_us: int) -> Iterator[Markup]:
     """Underlines the successes with a warning. Those that are close together share a line, which links to the last."""
     groups: list[list[RunSummary]] = []
-    for run in (one for one in runs if one.warning_code is not None):
+    for run in (run for run in runs if run.warning_code is not None):
         if not groups or groups[-1][-1].started_us - run.finished_us >= close_us:
             groups.append([])
         groups[-1].append(run)

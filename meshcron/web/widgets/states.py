@@ -136,9 +136,9 @@ def of_run(result: str, parts: Iterable[Part], offline: Mapping[str, MemberView]
     """
     if result not in {"running", "waiting"} or not offline:
         return result
-    deciding = [one for one in parts if one.status == result]
-    asleep = {one.name for one in offline.values() if one.is_asleep}
-    if all(one.agent in asleep or asleep.issuperset(awaited_machines(one.why)) for one in deciding):
+    deciding = [part for part in parts if part.status == result]
+    asleep = {member.name for member in offline.values() if member.is_asleep}
+    if all(part.agent in asleep or asleep.issuperset(awaited_machines(part.why)) for part in deciding):
         return "asleep"
-    is_stalled = result == "running" and all(one.node_id in offline for one in deciding)
+    is_stalled = result == "running" and all(part.node_id in offline for part in deciding)
     return "offline" if is_stalled else result

@@ -25,8 +25,8 @@ def wanted(job: Job) -> str:
 def available(members: Sequence[MemberView], *, is_standalone: bool = False) -> list[MemberView]:
     """The members, with a sleeping one as online, because a run waits for it. A standalone job needs none online."""
     return [
-        replace(one, status=ALIVE) if one.is_asleep or (is_standalone and one.status == FAILED) else one
-        for one in members
+        replace(member, status=ALIVE) if member.is_asleep or (is_standalone and member.status == FAILED) else member
+        for member in members
     ]
 
 
