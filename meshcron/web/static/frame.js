@@ -28,7 +28,7 @@ const inUse = part => part.querySelector('details[open], [type=checkbox]:checked
 
 // What a control does, and to what. `data-key` replaces a target that changes with each run of a job.
 const identity = control => {
-  const form = control.closest('form'), fields = form && $$('[type=hidden]', form).map(one => [one.name, one.value]);
+  const form = control.closest('form'), fields = form && $$('[type=hidden]', form).map(input => [input.name, input.value]);
   const target = control.closest('[data-key]')?.dataset.key ?? control.getAttribute('href')
     ?? [form?.getAttribute('action'), fields];
   const action = control.matches('a') ? '' : control.value || control.dataset.key || control.textContent;
@@ -41,7 +41,7 @@ let isHeld = false; // a part is out of date, because its update would have move
 
 function update(part, fresh, button) {
   const focused = document.activeElement, id = part.contains(focused) && identity(focused);
-  const alike = within => $$('a, button, summary', within).filter(one => identity(one) === id);
+  const alike = within => $$('a, button, summary', within).filter(control => identity(control) === id);
   const at = id && alike(part).indexOf(focused), top = button?.getBoundingClientRect().top;
   restoreDrafts(fresh);
   part.replaceWith(fresh);
