@@ -248,9 +248,8 @@ class Admission:
         kept: list[_Placed] = []
         outsiders: list[_Placed] = []
         for place, address in due:
-            (outsiders if address.node_id and not address.joined and is_outsider(address.node_id) else kept).append(
-                (place, address)
-            )
+            group = outsiders if address.node_id and not address.joined and is_outsider(address.node_id) else kept
+            group.append((place, address))
         if not outsiders or now_us < self._round_boot_us + pause_us:
             return kept
         self._round_boot_us = now_us

@@ -302,9 +302,8 @@ class Handshake:
             if self._known.is_large and member.node_id not in replicas:
                 continue
             if member.endpoint is not None and member.node_id != self._settings.node_id:
-                for host in reversed(
-                    hosts_of(member)
-                ):  # the runtime sends the last request first (runtime/peers/mesh.py)
+                # The runtime sends the last request first (runtime/peers/mesh.py).
+                for host in reversed(hosts_of(member)):
                     turn.at_once(SendJoinRequest(host, member.endpoint.gate_port, hello))
 
     # Receiving join requests

@@ -272,9 +272,9 @@ class LeaderTerm:
         if only_reports or node_id in self._state.asleep:
             candidate = replace(candidate, failed=True)
         assigned = self._state.assigned.get(member.name)
-        return candidate, replace(
-            candidate, tags=effective_tags(candidate.tags, assigned.items())
-        ) if assigned else candidate
+        if not assigned:
+            return candidate, candidate
+        return candidate, replace(candidate, tags=effective_tags(candidate.tags, assigned.items()))
 
     def _unheard(self, member: Member) -> Candidate:
         """Build the Candidate for a member from which no heartbeat has arrived since this agent started.

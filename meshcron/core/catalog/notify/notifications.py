@@ -208,9 +208,8 @@ class Notifications:
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
             self._after_success(ended, result, track, self._by_execution(subscriptions), now_us)
-            if final.has_warning and any(
-                "warning" in subscription.on for subscription in subscriptions
-            ):  # besides those of a success
+            # A warning is sent in addition to the notifications of a success.
+            if final.has_warning and any("warning" in subscription.on for subscription in subscriptions):
                 self._notify(ended, ["warning"], self._track(ended.job), self._by_execution(subscriptions), now_us)
         else:
             track, event_types = self._after_problem(ended, track, self._by_execution(subscriptions))

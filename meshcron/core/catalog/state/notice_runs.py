@@ -40,10 +40,8 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         An execution that was skipped counts only if it was missed (`is_missed`), or is a gap. Before protocol 5
         there are none (`has_gaps`).
         """
-        examples, lost = (
-            dict(self.examples),
-            tuple(execution_id for execution_id in self.lost if execution_id != final.id),
-        )
+        examples = dict(self.examples)
+        lost = tuple(execution_id for execution_id in self.lost if execution_id != final.id)
         status = outcome_of(final)
         if status is Status.LOST:
             lost += (final.id,)

@@ -212,10 +212,9 @@ class CatchUpOrder:
         """Have the first run that waits for its turn looked at. When it has had it, it calls the next."""
         if node_id not in self._congested:
             return
-        if first := next(
-            (line_entry for line_entry in self._lines[node_id] if line_entry.stage == "queued" and line_entry.ready_us),
-            None,
-        ):
+        line = self._lines[node_id]
+        ready = (line_entry for line_entry in line if line_entry.stage == "queued" and line_entry.ready_us)
+        if first := next(ready, None):
             self._look_at(first)
         else:
             self._congested.remove(node_id)

@@ -145,10 +145,8 @@ class Waker:
 
     def applied(self, entry: entries.MachinesWake, turn: Turn) -> None:
         """Ask the neighbors to send the packets of a committed entry."""
-        members, facts = (
-            self._state.members,
-            {candidate.number: candidate.facts for candidate in self._intents.candidates},
-        )
+        members = self._state.members
+        facts = {candidate.number: candidate.facts for candidate in self._intents.candidates}
         for item in entry.items:
             number = item.wake.number
             if self._state.wakes.machines.get(number) == item.wake and MAC_TAG in facts.get(number, ()):
