@@ -122,13 +122,13 @@ class Evidence:
             self._timer.cancel()
         self._probe = self._timer = None
 
-    def _after(self, seconds: float, what: Callable[[], None]) -> None:
+    def _call_later(self, seconds: float, what: Callable[[], None]) -> None:
         self._timer = asyncio.get_running_loop().call_later(max(0.0, seconds), what)
 
     def _book(self) -> None:
         """Schedule the next round of probes."""
         self._tries -= 1
-        self._after(max(SETTLE_SECONDS, self._began + TRY_SECONDS - asyncio.get_running_loop().time()), self._try)
+        self._call_later(max(SETTLE_SECONDS, self._began + TRY_SECONDS - asyncio.get_running_loop().time()), self._try)
 
     def _try(self) -> None:
         self._began = asyncio.get_running_loop().time()
@@ -139,10 +139,10 @@ class Evidence:
     def _look(self) -> None:
         self._timer = None
         self._probes -= 1
-        self._probe = Probe(*self.place, self._looked)
+        self._probe = Probe(*self.place, self._on_probe_result)
         self._probe.start()
 
-    def _looked(self, refused: bool) -> None:
+    def _on_probe_result(self, refused: bool) -> None:
         self._probe = None
         self._refusals = self._refusals + 1 if refused and self.silent else int(refused)
         self.silent = True
@@ -150,6 +150,6 @@ class Evidence:
         if self._refusals == REFUSALS:
             self._gone()
         elif self._probes and elapsed < TRY_SECONDS:
-            self._after(BETWEEN_SECONDS, self._look)
+            self._call_later(BETWEEN_SECONDS, self._look)
         elif self._tries:
             self._book()

@@ -150,7 +150,7 @@ class Discovery:
         versions = IPVersion.All if any(":" in address for address in self._addresses) else IPVersion.V4Only
         self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=versions)
         await self._zeroconf.zeroconf.async_wait_for_start()
-        AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])
+        AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._on_announcement_changed])
         if self._gate_port:
             service = self._announcement()
             # Without cooperating_responders, zeroconf first probes for 1.2 s whether the name is taken. Ours is always
@@ -170,7 +170,9 @@ class Discovery:
             parsed_addresses=self._addresses[:ADDRESSES_MAX],
         )
 
-    def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
+    def _on_announcement_changed(
+        self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange
+    ) -> None:
         """Handle a zeroconf callback for an announcement that was added, updated or removed."""
         before = self._heard.get(name, frozenset())
         if state_change is ServiceStateChange.Removed:

@@ -51,7 +51,7 @@ class Fallback:
         """Whether the peer gets a copy of the messages that are published under a topic."""
         return topic in (self._request.topics or ()) and self.is_active
 
-    def heard(self, request: HeartbeatWanted, route: bytes) -> None:
+    def on_renewal(self, request: HeartbeatWanted, route: bytes) -> None:
         """Record the peer's renewal. `route` is empty if it arrived on this agent's own connection.
 
         A working route is kept, so that a copy of the peer's disk does not displace the original.
@@ -63,15 +63,15 @@ class Fallback:
             self.reads_packed = request.reads_packed
         self._request, self._heard_at = request, self._clock()
 
-    def used(self) -> None:
+    def on_message(self) -> None:
         """Record that the peer has sent on this agent's connection. Its renewal may be queued behind much data."""
         self._heard_at = self._clock()
 
-    def disconnected(self) -> None:
+    def on_disconnected(self) -> None:
         """End the agreement, because the peer's connection is closed."""
         self._heard_at = self._routed_at = self._sent_at = -inf
 
-    def reported(self, *, misses_us: bool) -> None:
+    def on_heartbeat(self, *, misses_us: bool) -> None:
         """Record whether the peer's heartbeat says that it cannot send to this agent."""
         self._missed_since = min(self._missed_since, self._clock()) if misses_us else inf
 

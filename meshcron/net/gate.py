@@ -133,7 +133,7 @@ class Gate:
         # Make a send to a disconnected client fail instead of being dropped silently. This is free and reveals bugs.
         self._router.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self._router.setsockopt(zmq.RCVHWM, UNREAD_REQUESTS_MAX)
-        self._monitor = Monitor(self._context, self._router, WATCHED, self._happened)
+        self._monitor = Monitor(self._context, self._router, WATCHED, self._on_socket_event)
         self._monitor.start()
         self._reader = Reader(self._router, self._take)
         self._reader.start()
@@ -235,7 +235,7 @@ class Gate:
     def _is_invited(self, key: str) -> bool:
         return self.invitations is not None and self.invitations.knows(key)
 
-    def _happened(self, event: int, descriptor: int, _endpoint: str) -> None:
+    def _on_socket_event(self, event: int, descriptor: int, _endpoint: str) -> None:
         if event == zmq.EVENT_ACCEPTED:
             if self._listener.listening:
                 self._open.add(descriptor)
@@ -263,7 +263,7 @@ class Gate:
             self._redeem(who, key, frames, address)
             return
         if not self._allowed(key):
-            self._uninvited("ignored join requests from an agent that is no longer a member")
+            self._report_uninvited("ignored join requests from an agent that is no longer a member")
             return
         try:
             _header, hello = decode(frames, JOIN_REQUESTS)
@@ -273,7 +273,7 @@ class Gate:
             return
         assert isinstance(hello, Hello)
         if key.encode() != self._client.public and key != hello.profile.public_key:
-            self._uninvited("ignored join requests that use a member's key but name another agent")
+            self._report_uninvited("ignored join requests that use a member's key but name another agent")
             return
         if (response := self._on_join_request(self._seen(hello, address))) is not None:
             self._answer(who, response)
@@ -282,13 +282,13 @@ class Gate:
         try:
             _header, request = decode(frames, REDEEMS)
         except Malformed:
-            self._uninvited("ignored messages that an invitation does not permit")
+            self._report_uninvited("ignored messages that an invitation does not permit")
             return
         assert isinstance(request, Redeem)
         assert self.invitations is not None
         self._answer(who, self.invitations.answer(credential, request, address))
 
-    def _uninvited(self, what: str) -> None:
+    def _report_uninvited(self, what: str) -> None:
         self.counters.uninvited += 1
         self._complaints.warn(what)
 

@@ -69,7 +69,7 @@ class JoinConnection:
             socket = self._context.socket(zmq.DEALER)
             opened.callback(socket.close)
             harden(socket, self._client, self._gate_key, self._timeouts)
-            monitor = Monitor(self._context, socket, HANDSHAKE_FAILED | zmq.EVENT_CONNECTED, self._happened)
+            monitor = Monitor(self._context, socket, HANDSHAKE_FAILED | zmq.EVENT_CONNECTED, self._on_socket_event)
             opened.callback(monitor.close)
             monitor.start()
             reader = Reader(socket, lambda parts: self._take(parts, responses))
@@ -80,9 +80,9 @@ class JoinConnection:
             reader.start()
             return await self._answer
 
-    def _happened(self, event: int, _value: int, _endpoint: str) -> None:
+    def _on_socket_event(self, event: int, _value: int, _endpoint: str) -> None:
         if event == zmq.EVENT_CONNECTED:
-            self._timer.connected()
+            self._timer.on_connected()
             return
         if self._answer.done():  # libzmq has reconnected in the meantime
             return

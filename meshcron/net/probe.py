@@ -65,7 +65,7 @@ async def _probe(
         socket.connect(endpoint(address, port))
         async with asyncio.timeout(HANDSHAKE_SECONDS):
             while (event := await events.get()) == zmq.EVENT_CONNECTED:
-                timer.connected()
+                timer.on_connected()
     if timer.is_timeout(event):
         return "silent"
     if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:

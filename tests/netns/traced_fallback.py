@@ -9,13 +9,13 @@ RENEWED = "a peer has renewed its fallback"
 
 
 def trace_renewals():
-    heard = Fallback.heard
+    on_renewal = Fallback.on_renewal
 
     def traced(*args, **kwargs):
         print(RENEWED, flush=True)
-        return heard(*args, **kwargs)
+        return on_renewal(*args, **kwargs)
 
-    short_timers.override(Fallback, "heard", traced)
+    short_timers.override(Fallback, "on_renewal", traced)
 
 
 if __name__ == "__main__":

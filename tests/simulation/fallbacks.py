@@ -77,7 +77,7 @@ class Fallbacks:
     def closed(self, node_id: str, route: bytes) -> None:
         """Notice that a peer's kernel has closed a connection. After a power failure the agreement must expire."""
         if self._route(node_id) == route:
-            self._agreements[node_id].disconnected()
+            self._agreements[node_id].on_disconnected()
 
     def completed(self, beat: AnyHeartbeat) -> AnyHeartbeat:
         """Renew the agreements, and add the missing connections to this agent's heartbeat."""
@@ -103,7 +103,7 @@ class Fallbacks:
             return
         misses_us = self._host.node_id in message.unreached
         if misses_us or sender in self._agreements:
-            self._agreements[sender].reported(misses_us=misses_us)
+            self._agreements[sender].on_heartbeat(misses_us=misses_us)
             self._renew(sender)
 
     def _renew(self, node_id: str) -> None:
@@ -127,5 +127,5 @@ class Fallbacks:
     def renewed(self, sender: str, request: HeartbeatWanted, route: bytes) -> None:
         """Receive a peer's renewal. A frozen agent misses it."""
         if sender in self._host.connections.known and not self._host.paused_until_us:
-            self._agreements[sender].heard(request, route)
+            self._agreements[sender].on_renewal(request, route)
             self._renew(sender)

@@ -90,7 +90,7 @@ MUTATIONS = (
     Mutation(
         "a closed machine offers its connection",
         Fallback,
-        "reported",
+        "on_heartbeat",
         "if misses_us else",
         "if False else",
         calm(10),

@@ -81,7 +81,7 @@ class Dial:
         """The address of the established connection, or None before the handshake and after a loss."""
         self._socket = socket
         self._changed = changed
-        self._monitor = Monitor(context, socket, WATCHED, self._happened)
+        self._monitor = Monitor(context, socket, WATCHED, self._on_socket_event)
         self._places: tuple[HostPort, ...] = ()
         self._tried: dict[str, HostPort] = {}
         """The addresses that libzmq is connecting to, by ZeroMQ endpoint."""
@@ -162,21 +162,21 @@ class Dial:
         del self._tried[where]
         self._socket.disconnect(where)
 
-    def _happened(self, event: int, value: int, where: str) -> None:
+    def _on_socket_event(self, event: int, value: int, where: str) -> None:
         if event == zmq.EVENT_CONNECTED:
             resend_soon(value)
         place = self._tried.get(where)
         if place is None:
             return  # we have disconnected from it since
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            self._works(place)
+            self._on_handshake_succeeded(place)
         elif event == zmq.EVENT_DISCONNECTED:
             if place == self.connected:
-                self._lost(place)
+                self._on_disconnected(place)
         elif event != zmq.EVENT_CONNECTED:
-            self._refused(place, event)
+            self._on_handshake_failed(place, event)
 
-    def _works(self, place: HostPort) -> None:
+    def _on_handshake_succeeded(self, place: HostPort) -> None:
         self._cancel()
         self._delays.clear()
         for other in set(self._tried.values()) - {place}:
@@ -185,7 +185,7 @@ class Dial:
             self.connected = place
             self._changed(place)
 
-    def _lost(self, place: HostPort) -> None:
+    def _on_disconnected(self, place: HostPort) -> None:
         """Handle a lost connection. libzmq reconnects to `place`; the other addresses are tried if that takes too
         long."""
         self.connected = None
@@ -196,7 +196,7 @@ class Dial:
             self._try_next()
         self._changed(None)
 
-    def _refused(self, place: HostPort, event: int) -> None:
+    def _on_handshake_failed(self, place: HostPort, event: int) -> None:
         self._leave(place)
         known_there = event == zmq.EVENT_HANDSHAKE_FAILED_AUTH or len(self._places) == 1
         delay = self._delays.get(place, self._redial_seconds)

@@ -20,7 +20,7 @@ class HandshakeTimer:
         self._own_deadline = _deadline(timeouts)
         self._server_deadline = math.inf
 
-    def connected(self) -> None:
+    def on_connected(self) -> None:
         """Record the TCP connection. It starts the server's timeout, which may be shorter than the client's."""
         self._server_deadline = _deadline(LAN)
 

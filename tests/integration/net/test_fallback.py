@@ -19,7 +19,7 @@ def beat(one: Station, other: Station) -> bool:
     """Do what a heartbeat of each station does. Returns whether the first can send to the second."""
     for sender, receiver in ((one, other), (other, one)):
         sender.transport.keep_in_touch({receiver.node_id})
-        receiver.transport.reported(sender.node_id, misses_us=not sender.transport.connected(receiver.node_id))
+        receiver.transport.on_heartbeat(sender.node_id, misses_us=not sender.transport.connected(receiver.node_id))
     return one.transport.connected(other.node_id)
 
 
@@ -99,7 +99,7 @@ async def test_a_copy_of_a_closed_peer_does_not_displace_the_original() -> None:
 
             def has_offered() -> bool:
                 beat(a, b)
-                copy.transport.reported("a", misses_us=True)
+                copy.transport.on_heartbeat("a", misses_us=True)
                 return copy.transport._links["a"].is_two_way
 
             await until(has_offered)
