@@ -100,7 +100,7 @@ def build(context: Context, loaded: Loaded) -> Parts:
         driver.handle(event)
 
     def persisted(n: int) -> None:
-        driver.persisted(n)
+        driver.on_persisted(n)
 
     processes, writer = _processes(context, happened), _writer(context, persisted)
     mesh = _mesh(context, writer)

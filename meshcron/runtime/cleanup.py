@@ -121,17 +121,17 @@ class Cleanup:
         try:
             next(slices)
         except StopIteration:
-            self._done()
+            self._finish_sweep()
         except OSError as error:
             log.warning("cannot scan the output of past runs", why=str(error))
-            self._done()
+            self._finish_sweep()
         except BaseException:
-            self._done()  # schedule the next sweep after any error
+            self._finish_sweep()  # schedule the next sweep after any error
             raise
         else:
             self._timer = self._loop.call_later(PAUSE_SECONDS, self._step, slices)
 
-    def _done(self) -> None:
+    def _finish_sweep(self) -> None:
         self._swept = self._loop.time()
         self._next_sweep = self._swept + SWEEP_SECONDS
         self._timer = self._loop.call_later(LOOK_SECONDS, self._look)

@@ -73,7 +73,7 @@ class Crashes:
         self._save()
 
     def repeated_suspects(self, version: str) -> tuple[Suspect, ...]:
-        """Return the jobs that have stopped this build twice with the same error. This may precede `started`."""
+        """Return the jobs that have stopped this build twice with the same error. This may precede `record_start`."""
         self._load()
         repeated: list[Suspect] = []
         for suspect, count in Counter(self._suspects(version)).items():
@@ -84,8 +84,8 @@ class Crashes:
     def _suspects(self, version: str) -> tuple[Suspect, ...]:
         return self._series.suspects if self._series.version == version else ()
 
-    def started(self, now: Instant) -> None:
-        """Record a start, and a crash if the previous process has not called `stopping`."""
+    def record_start(self, now: Instant) -> None:
+        """Record a start, and a crash if the previous process has not called `record_stop`."""
         self._load()
         series = self._series
         if series.is_running:
@@ -96,7 +96,7 @@ class Crashes:
         series.is_running = True
         self._save()
 
-    def stopping(self) -> None:
+    def record_stop(self) -> None:
         """Record that the agent exits on purpose."""
         self._series.is_running, self._series.suspects = False, ()
         self._save()

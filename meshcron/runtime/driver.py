@@ -119,7 +119,7 @@ def monotonic_seconds() -> float:
 
 
 class RowWriter(Protocol):
-    """Writes rows durably in the order of submission, and reports progress through `Driver.persisted`."""
+    """Writes rows durably in the order of submission, and reports progress through `Driver.on_persisted`."""
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None: ...
 
@@ -130,7 +130,7 @@ class Network(Protocol):
     def send(self, to: str, message: Message) -> None: ...
     def publish(self, topic: str, message: Message) -> None: ...
     def connect(self, effect: effects.Connect) -> None: ...
-    def led_by(self, node_id: str) -> None: ...
+    def on_leader_changed(self, node_id: str) -> None: ...
     def request_join(self, effect: effects.SendJoinRequest) -> None: ...
     def send_snapshot(self, effect: effects.SendSnapshot) -> None: ...
     def send_magic_packets(self, effect: effects.SendMagicPackets) -> None: ...
@@ -216,8 +216,8 @@ class Driver:
         self._loop = asyncio.get_running_loop()
         if self._etcd:
             self._etcd.start(self.handle, self._fail)
-        self._guarded(lambda: self._perform(self._agent.start(self._now())))
-        self._guarded(self._submit)
+        self._run_guarded(lambda: self._perform(self._agent.start(self._now())))
+        self._run_guarded(self._submit)
         self._drain()
 
     def close(self) -> None:
@@ -315,7 +315,7 @@ class Driver:
         """Whether a member is eligible to be a replica. Only such members' messages about the log are trusted."""
         return self._agent.can_vote(node_id)
 
-    def persisted(self, n: int) -> None:
+    def on_persisted(self, n: int) -> None:
         """Handle the writer's report that all writes up to number `n` are durable."""
         self._durable = max(self._durable, n)
         shown = []
@@ -357,11 +357,11 @@ class Driver:
         """Handle the events in the inbox, then update the timer."""
         if self._closed:
             return
-        self._guarded(self._handle_all)
+        self._run_guarded(self._handle_all)
         if not self._setting:
             # Set the timer only once per event loop iteration: no timer can fire before the iteration ends.
             self._setting = True
-            self._loop.call_soon(self._guarded, self._set_timer)
+            self._loop.call_soon(self._run_guarded, self._set_timer)
 
     def _handle_all(self) -> None:
         while self._inbox and not self._closed:
@@ -373,9 +373,9 @@ class Driver:
                 self._submit()
         if self._leader != (leader := self._agent.leader):
             self._leader = leader
-            self._network.led_by(leader)
+            self._network.on_leader_changed(leader)
 
-    def _guarded(self, work: Callable[[], None]) -> None:
+    def _run_guarded(self, work: Callable[[], None]) -> None:
         """Run `work`, queueing any events that arrive meanwhile. An exception stops the agent."""
         self._handling = True
         try:

@@ -42,7 +42,7 @@ class Shutdown:
     def listen(self) -> None:
         """Install the handlers that shut the agent down on SIGTERM and SIGINT. Idempotent."""
         for number in (signal.SIGTERM, signal.SIGINT):
-            self._loop.add_signal_handler(number, self._asked)
+            self._loop.add_signal_handler(number, self._on_stop_signal)
 
     def listen_for_machine(self, on_stop: Callable[[], None]) -> None:
         """Install the handler for MACHINE_STOPS, which calls `on_stop` and shuts the agent down.
@@ -81,7 +81,7 @@ class Shutdown:
             self.restart_reason = why
             self._code.set_result(START_OVER)
 
-    def _asked(self) -> None:
+    def _on_stop_signal(self) -> None:
         if self.awaits_jobs:
             self.awaits_jobs = False
         elif self._code.done():

@@ -436,10 +436,10 @@ def _write_neglected_files(data_dir: Path) -> None:
     data_dir.mkdir()
     schedule = ReminderSchedule()
     schedule.observe([LOW_DISK], (), 0)
-    schedule.accepted(schedule.observe([LOW_DISK], (), DAY_US), DAY_US)
+    schedule.record_acceptance(schedule.observe([LOW_DISK], (), DAY_US), DAY_US)
     (data_dir / watch.FILE).write_bytes(schedule.encode())
     for hour in range(6):
-        crashes.Crashes(data_dir, BOOT_ID).started(Instant(hour * HOUR_US, hour * HOUR_US))
+        crashes.Crashes(data_dir, BOOT_ID).record_start(Instant(hour * HOUR_US, hour * HOUR_US))
     marker.mark_retired(data_dir, Mock(is_retired=True))
 
 

@@ -62,7 +62,7 @@ class Machine:
     def restart(self, *, is_clean):
         """Restart the agent so quickly that the cluster does not notice."""
         if is_clean:
-            self._crashes.stopping()
+            self._crashes.record_stop()
         self._start_runtime()
 
     def serve_certificate(self, *, days, days_left):
@@ -73,7 +73,7 @@ class Machine:
     def _start_runtime(self):
         site = self._site
         self._crashes = Crashes(self.directory, f"boot {self._boots}")
-        self._crashes.started(self._now())
+        self._crashes.record_start(self._now())
         self.watch = watch.ProblemWatch(
             _ScaledAgent(self.host, site),
             self.directory,

@@ -120,11 +120,13 @@ class Performer:
     def perform(self, request: EtcdRequest) -> None:
         """Start a request and return at once."""
 
-        def finished(done: Future[_Response]) -> None:
+        def on_request_finished(done: Future[_Response]) -> None:
             with suppress(RuntimeError):  # the event loop has been closed
                 self._loop.call_soon_threadsafe(self._respond, request, done)
 
-        self._worker(type(request).__name__).submit(partial(self._execute, request)).add_done_callback(finished)
+        self._worker(type(request).__name__).submit(partial(self._execute, request)).add_done_callback(
+            on_request_finished
+        )
 
     def install_snapshot(self, effect: InstallSnapshot) -> bool:
         """Install the snapshot that has just arrived, if it came from etcd. Returns whether it did."""

@@ -163,11 +163,11 @@ class RemoteCalls:
 
     # Outgoing calls
 
-    def met(self, node_id: str, incarnation: int) -> None:
+    def record_incarnation(self, node_id: str, incarnation: int) -> None:
         """Record how many times another agent has started (`incarnation`), as reported in its heartbeat."""
         self._incarnations[node_id] = max(incarnation, self._incarnations.get(node_id, 0))
 
-    def led_by(self, node_id: str) -> None:
+    def on_leader_changed(self, node_id: str) -> None:
         """Set the node ID of the current leader, or "" if there is no leader.
 
         Once a new leader is known, calls to the previous one are abandoned after GRACE_SECONDS.
@@ -247,13 +247,13 @@ class RemoteCalls:
                 self._send(waiting.to, call)
         return await waiting.done
 
-    def gone(self, node_id: str) -> None:
+    def on_peer_gone(self, node_id: str) -> None:
         """Fail the pending calls to an agent whose process has exited."""
         for waiting in self._waiting.values():
             if waiting.to == node_id:
                 waiting.end(NoResponse("its agent has exited"))
 
-    def answered(self, sender: str, reply: Reply) -> None:
+    def on_reply(self, sender: str, reply: Reply) -> None:
         """Handle one chunk of a response.
 
         Chunks on one connection arrive in order, so a gap means that one was lost.
@@ -277,7 +277,7 @@ class RemoteCalls:
 
     # Incoming calls
 
-    def asked(self, sender: str, call: Call) -> None:
+    def on_call(self, sender: str, call: Call) -> None:
         """Handle an incoming call.
 
         A call that was meant for this agent before its last restart is not run, because it may have run already.
@@ -299,7 +299,7 @@ class RemoteCalls:
             self._tasks.start(f"call from {sender[:8]}", self._answer(sender, call))
 
     async def _answer(self, sender: str, call: Call) -> None:
-        replies = _replies_for(call.call_id, await self._served(sender, call))
+        replies = _replies_for(call.call_id, await self._serve_or_report(sender, call))
         for reply in replies:
             self._send(sender, reply)
         key = sender, call.call_id
@@ -309,7 +309,7 @@ class RemoteCalls:
             # A response with several chunks is not cached. If the caller resends the call, it gets "outcome unknown".
             self._tracker.keep(key, replies[0] if len(replies) == 1 else _ended(call))
 
-    async def _served(self, sender: str, call: Call) -> RpcResponse:
+    async def _serve_or_report(self, sender: str, call: Call) -> RpcResponse:
         """Serve a call, and convert any exception into an error response."""
         try:
             return await self._serve(sender, call)

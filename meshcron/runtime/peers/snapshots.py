@@ -113,7 +113,7 @@ class Snapshots:
         self._sending[to] = Sending(term, index, snapshot, chunks, first, self._now())
         self._send_chunk(to)
 
-    def wanted(self, sender: str, message: SnapshotWanted) -> None:
+    def on_chunk_wanted(self, sender: str, message: SnapshotWanted) -> None:
         """Send the next chunk that the receiver requests, or complete the transfer if it has the last one.
 
         A repeated request for the current chunk is ignored, because that chunk is in transit. If it were sent again,
@@ -185,7 +185,7 @@ class Snapshots:
 
     # Receiving
 
-    def chunk(self, sender: str, message: SnapshotChunk) -> None:
+    def on_chunk(self, sender: str, message: SnapshotChunk) -> None:
         """Store a received chunk, and request the next one.
 
         When the snapshot is complete, the core gets a SnapshotArrived event and checks the sender.
@@ -212,9 +212,9 @@ class Snapshots:
         self._send(sender, SnapshotWanted(message.index, number + 1))
         if message.last and is_whole(arriving.chunks):
             self._arriving = None
-            self._arrived(arriving)
+            self._on_snapshot_arrived(arriving)
 
-    def _arrived(self, arriving: Arriving) -> None:
+    def _on_snapshot_arrived(self, arriving: Arriving) -> None:
         try:
             catalog = catalog_of([row for chunk in arriving.chunks for row in open_chunk(chunk)])
             index, term, crc = (int(part) for part in catalog.meta["applied"].split())

@@ -85,12 +85,12 @@ class ReminderSchedule:
             return []
         return [problem for problem, wait_us in waits_us.items() if wait_us <= TOGETHER_US]
 
-    def attempted(self, problems: Sequence[LastingProblem], wall_us: int) -> None:
+    def record_attempt(self, problems: Sequence[LastingProblem], wall_us: int) -> None:
         """Plan the retry of a message that is about to be sent."""
         for problem in problems:
             self._reminders[problem.machine, problem.subject].due_wall_us = wall_us + RETRY_US
 
-    def accepted(self, problems: Sequence[LastingProblem], wall_us: int) -> None:
+    def record_acceptance(self, problems: Sequence[LastingProblem], wall_us: int) -> None:
         """Count a message that a receiver has accepted, and plan the next."""
         for problem in problems:
             reminder = self._reminders[problem.machine, problem.subject]

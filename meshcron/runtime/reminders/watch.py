@@ -165,7 +165,7 @@ class ProblemWatch:
             schedule.limit_waits(wall_us)
         reported, silent = self._machine_problems(own_name, now)
         due = schedule.observe(problems + reported, silent | unknown, wall_us)
-        schedule.attempted(due, wall_us)
+        schedule.record_attempt(due, wall_us)
         is_saved = await self._save()
         if not due or (is_first_check and not is_saved):  # each restart on a full disk would repeat the message
             return
@@ -175,7 +175,7 @@ class ProblemWatch:
             *(self._send(notice, name, receiver) for name, receiver in receivers if gets_setup(receiver))
         )
         if any(accepted):
-            schedule.accepted(due, wall_us)
+            schedule.record_acceptance(due, wall_us)
             await self._save()
 
     async def _send(self, notice: Notice, name: str, receiver: Receiver) -> bool:

@@ -340,7 +340,7 @@ def test_an_execution_stays_open_if_its_trampoline_exits_but_another_process_ign
         stage.processes.signal("a", force=False)
         # The trampoline exits so soon that the agent's cached process table still lists it.
         os.waitid(os.P_PID, started.pid, os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222 - the loop must not turn
-        stage.processes._exited(stage.processes._running["a"])
+        stage.processes._on_process_exited(stage.processes._running["a"])
         try:
             assert "a" in stage.still_open()
         finally:

@@ -99,7 +99,7 @@ class World:
     def connect(self, effect: effects.Connect) -> None:
         self.did.append(("connect", effect))
 
-    def led_by(self, node_id: str) -> None:
+    def on_leader_changed(self, node_id: str) -> None:
         self.did.append(("led by", node_id))
 
     def request_join(self, effect: effects.SendJoinRequest) -> None:

@@ -34,9 +34,9 @@ def test_only_frequent_unclean_exits_are_a_loop(
 ) -> None:
     for start in range(count + 1):
         crashes = Crashes(tmp_path, f"boot {start if ending == 'power cut' else 0}")
-        crashes.started(at(start * minutes))
+        crashes.record_start(at(start * minutes))
         if ending == "restart":
-            crashes.stopping()
+            crashes.record_stop()
     assert bool(crashes.warning(at(count * minutes))) == is_loop
     assert crashes.warning(at(count * minutes + 12 * 60)) == ""
 
@@ -47,7 +47,7 @@ def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) ->
     for content in (stored, stored[:20]):
         (tmp_path / FILE).write_bytes(content)
         crashes = Crashes(tmp_path, "a")
-        crashes.started(at(90))
+        crashes.record_start(at(90))
         warnings.append(crashes.warning(at(100)).partition(". Try")[0])
     assert warnings == ["the agent has crashed or was killed 7 times, most recently on 1970-01-01 01:30 UTC", ""]
 
@@ -61,7 +61,7 @@ def after_crashes(directory: Path, *suspects: Suspect) -> Crashes:
     """What the next start knows after build 1 has crashed on each of these jobs."""
     for suspect in suspects:
         crashes = Crashes(directory, "a")
-        crashes.started(at(0))
+        crashes.record_start(at(0))
         crashes.record_suspect(suspect, "1")
     return Crashes(directory, "a")
 
@@ -77,7 +77,7 @@ def test_only_an_equal_crash_counts_as_repeated(tmp_path, second, is_repeated):
 def test_another_build_and_a_clean_exit_give_the_job_a_new_chance(tmp_path):
     crashes = after_crashes(tmp_path, BACKUP, BACKUP)
     assert crashes.repeated_suspects("2") == ()
-    crashes.stopping()
+    crashes.record_stop()
     assert Crashes(tmp_path, "a").repeated_suspects("1") == ()
 
 

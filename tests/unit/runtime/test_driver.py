@@ -109,7 +109,7 @@ def test_a_message_that_depends_on_a_write_is_sent_only_after_the_write_is_on_di
         world.core.at_start = [effects.Persist(1, (ROW,)), effects.Send(OTHER, ACK, after=1)]
         world.driver.start()
         assert world.did == []
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.did == [("send", OTHER, ACK)]
 
     scenario(steps)
@@ -130,7 +130,7 @@ def test_the_driver_reports_a_log_index_as_stored_only_after_its_write_has_finis
         world.driver.start()
         shown.append(world.driver.index_on_disk)
         for n in (1, 2, 3, 4):
-            world.driver.persisted(n)
+            world.driver.on_persisted(n)
             shown.append(world.driver.index_on_disk)
         assert shown == [7, 8, 8, 9, 20]
 
@@ -150,9 +150,9 @@ def test_the_driver_passes_written_rows_to_its_callback_once_they_are_on_disk() 
             effects.InstallSnapshot(3, 20, 1, 0),
         ]
         world.driver.start()
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert heard == []
-        world.driver.persisted(3)
+        world.driver.on_persisted(3)
         # The callback runs after the core's Persisted event. A snapshot has no rows.
         assert heard == [((ROW, ROW), 2), ((), 2)]
 
@@ -178,7 +178,7 @@ def test_an_agent_restarts_to_join_another_cluster_only_after_that_decision_is_o
         world.core.at_start = [effects.Persist(1, (ROW,)), effects.StartOver("this cluster joins another", after=1)]
         world.driver.start()
         assert world.over == []
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.over == ["this cluster joins another"]
 
     scenario(steps)
@@ -191,7 +191,7 @@ def test_an_effect_that_depends_on_a_write_waits_until_the_write_is_on_disk() ->
         world.core.at_start = [effects.Persist(1, (ROW,)), start("later", after=1), start("now")]
         world.driver.start()
         assert world.did == [("launch", "now")]
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.did == [("launch", "now"), ("launch", "later")]
 
     scenario(steps)
@@ -204,10 +204,10 @@ def test_each_delayed_effect_is_performed_once_when_its_write_reaches_the_disk()
     def steps(world: World) -> None:
         world.core.at_start = [start("one", after=1), start("two", after=2), start("three", after=3)]
         world.driver.start()
-        world.driver.persisted(2)
+        world.driver.on_persisted(2)
         assert world.did == [("launch", "one"), ("launch", "two")]
-        world.driver.persisted(3)
-        world.driver.persisted(3)
+        world.driver.on_persisted(3)
+        world.driver.on_persisted(3)
         assert world.did == [("launch", "one"), ("launch", "two"), ("launch", "three")]
 
     scenario(steps)
@@ -217,7 +217,7 @@ def test_an_effect_is_performed_at_once_if_the_write_that_it_needs_is_already_on
 
     def steps(world: World) -> None:
         world.driver.start()
-        world.driver.persisted(5)
+        world.driver.on_persisted(5)
         world.core.script = lambda event: [start("x", after=5)]
         world.driver.handle(events.Woke())
         assert world.did == [("launch", "x")]
@@ -239,7 +239,7 @@ def test_the_core_learns_that_a_write_finished_before_the_effects_waiting_for_it
             return []
 
         world.core.script = script
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.core.heard == [events.Persisted(1)]
         assert seen == [0]
         assert world.did == [("launch", "x")]
@@ -254,7 +254,7 @@ def test_a_message_from_an_agent_to_itself_comes_back_as_an_event() -> None:
         world.core.at_start = [effects.Send(NODE, ACK), effects.Send(NODE, ACK, after=1)]
         world.driver.start()
         assert world.core.heard == [events.MessageReceived(NODE, ACK)]
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.core.heard[-2:] == [events.Persisted(1), events.MessageReceived(NODE, ACK)]
 
     scenario(steps)
@@ -325,7 +325,7 @@ def test_the_core_learns_of_a_finished_write_only_after_it_has_handled_the_curre
         world.core.script = lambda event: (
             [effects.Persist(1, (ROW,)), start("x", after=1)] if isinstance(event, events.Woke) else []
         )
-        world.submit = lambda n, rows: world.driver.persisted(n)  # type: ignore[method-assign]
+        world.submit = lambda n, rows: world.driver.on_persisted(n)  # type: ignore[method-assign]
         world.driver.start()
         world.driver.handle(events.Woke())
         assert world.core.heard == [events.Woke(), events.Persisted(1)]
@@ -390,7 +390,7 @@ def test_the_driver_keeps_only_one_timer(monkeypatch: pytest.MonkeyPatch) -> Non
         world.driver.handle(events.Woke())
         await asyncio.sleep(0)
         world.core.wakeup_us = SECOND_US  # passed already
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         await asyncio.sleep(0)
         assert [delay for delay, _ in handles] == [5, 3, 0]
         assert [handle.cancelled() for _, handle in handles] == [True, True, False]
@@ -453,7 +453,7 @@ def test_an_exception_in_the_core_halts_the_agent() -> None:
         with capture_logs() as lines:
             world.driver.handle(events.Woke())
         heard = list(world.core.heard)
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         world.driver.handle(events.Woke())
         await asyncio.sleep(0.02)
         assert world.core.heard == heard
@@ -496,7 +496,7 @@ def test_an_exception_in_next_wakeup_halts_the_agent(monkeypatch: pytest.MonkeyP
         ("submit", effects.Persist(2, (ROW,))),
         ("connect", effects.Connect("c", 0, (), frozenset())),
         ("send", effects.Send(OTHER, ACK)),
-        ("led_by", effects.Alarm("led", "by another")),
+        ("on_leader_changed", effects.Alarm("led", "by another")),
     ],
 )
 def test_an_exception_while_the_driver_performs_an_effect_halts_the_agent(
@@ -510,7 +510,7 @@ def test_an_exception_while_the_driver_performs_an_effect_halts_the_agent(
         world.core.leader = OTHER
         world.core.script = lambda event: [effect, start("x", after=1)]
         world.driver.handle(events.Woke())
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert (world.core.heard, world.did, world.halted) == ([events.Woke()], [], [LINE])
 
     scenario(steps)
@@ -563,7 +563,7 @@ def test_a_closed_driver_handles_no_events_or_effects() -> None:
         await asyncio.sleep(0)
         await asyncio.sleep(0)  # the call reaches the core one iteration later
         world.driver.close()
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         world.driver.handle(events.Woke())
         assert len(world.core.heard) == 1
         assert world.did == []
@@ -582,10 +582,10 @@ def test_a_graceful_shutdown_starts_the_executions_that_only_wait_for_a_disk_wri
         ending = asyncio.ensure_future(world.driver.finish())
         await asyncio.sleep(0)
         world.driver.handle(events.Woke())
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         await asyncio.sleep(0.01)
         assert not ending.done()
-        world.driver.persisted(2)
+        world.driver.on_persisted(2)
         await ending
         assert world.core.heard == []
         assert world.did == [("launch", "x"), ("launch", "y")]
@@ -602,7 +602,7 @@ def test_a_shutdown_after_a_fatal_error_does_not_start_pending_executions() -> N
         world.driver.start()
         world.driver.close()
         await world.driver.finish()
-        world.driver.persisted(1)
+        world.driver.on_persisted(1)
         assert world.did == []
 
     scenario(steps)

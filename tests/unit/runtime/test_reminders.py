@@ -20,7 +20,7 @@ def sent_days(schedule: ReminderSchedule, absent: Collection[int] = (), silent: 
         schedule.limit_waits(day * DAY_US)
         problems = [] if day in absent or day in silent else [DISK]
         if due := schedule.observe(problems, ["nas"] if day in silent else [], day * DAY_US):
-            schedule.accepted(due, day * DAY_US)
+            schedule.record_acceptance(due, day * DAY_US)
             days.append(day)
     return days
 
@@ -49,7 +49,7 @@ def test_problems_that_began_within_six_hours_share_their_messages() -> None:
     for hour in range(8 * 24):
         problems = [LastingProblem(name, "disk", "full") for name, first in began.items() if hour >= first]
         if due := schedule.observe(problems, [], hour * HOUR_US):
-            schedule.accepted(due, hour * HOUR_US)
+            schedule.record_acceptance(due, hour * HOUR_US)
             messages.append((hour, [one.machine for one in due]))
     assert messages == [(24, ["a", "b"]), (31, ["c"]), (168, ["a", "b"]), (175, ["c"])]
 

@@ -81,7 +81,7 @@ class MemoryWatch:
             self._timer = None
             return
 
-        def looked(found: Future[list[Excess]]) -> None:
+        def on_memory_checked(found: Future[list[Excess]]) -> None:
             if self._closed:
                 return
             self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
@@ -91,7 +91,7 @@ class MemoryWatch:
 
         # Use a thread, because the kernel takes milliseconds to add up the pages of a large process.
         try:
-            loop.run_in_executor(None, excesses, limited).add_done_callback(looked)
+            loop.run_in_executor(None, excesses, limited).add_done_callback(on_memory_checked)
         except RuntimeError as error:  # the limit on threads is reached
             _log.warning("cannot check the memory limits of jobs; raise ulimit -u or TasksMax", why=str(error))
             self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)

@@ -210,7 +210,7 @@ def test_an_agent_ignores_an_order_with_secrets_while_it_still_has_the_old_clust
     mesh, events = unopened_mesh(tmp_path), []
     mesh._core = SimpleNamespace(handle=events.append)
     for retired in ((mesh._fingerprint,), (OLD.fingerprint,)):
-        mesh._heard("leader", 0, Run(None, 0, (), retired_keys=retired))
+        mesh._on_message("leader", 0, Run(None, 0, (), retired_keys=retired))
     assert [event.message.retired_keys for event in events] == [(OLD.fingerprint,)]
 
 

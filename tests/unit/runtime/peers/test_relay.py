@@ -17,7 +17,7 @@ async def ask(caller, to, method, headers):
 
     def send(sender, to, message):
         assert "leader" in {sender, to}
-        (agents[to].asked if isinstance(message, Call) else agents[to].answered)(sender, message)
+        (agents[to].on_call if isinstance(message, Call) else agents[to].on_reply)(sender, message)
 
     async def serve(sender, call):
         if call.method == RELAY:
@@ -26,7 +26,7 @@ async def ask(caller, to, method, headers):
 
     for name in (caller, "leader", "closed"):
         agents[name] = RemoteCalls(partial(send, name), serve, tasks, incarnation=1)
-        agents[name].led_by("leader")
+        agents[name].on_leader_changed("leader")
     agents[caller].needs_relay = lambda one: one == "closed"
     response = await agents[caller].ask(to, method, "id", headers)
     await tasks.close()

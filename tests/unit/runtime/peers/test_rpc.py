@@ -42,11 +42,11 @@ class Pair:
         self.sent.append(message)
         self.more.set()
         if isinstance(message, Call) and not self.cut:
-            self.b.asked("a", message)
+            self.b.on_call("a", message)
 
     def _from_b(self, to: str, message: Message) -> None:
         if isinstance(message, Reply) and not self.mute:
-            self.a.answered("b", message)
+            self.a.on_reply("b", message)
 
     def ask(self, method: str = "POST", **headers: str) -> asyncio.Task[RpcResponse | None]:
         """Send a call from a to b, which considers itself the leader."""
@@ -58,7 +58,7 @@ class Pair:
         statuses: list[int] = []
         send = self.b._send
         self.b._send = lambda _to, reply: statuses.append(reply.status) if isinstance(reply, Reply) else None
-        self.b.asked("a", call)
+        self.b.on_call("a", call)
         self.b._send = send
         return statuses
 
@@ -92,10 +92,10 @@ def test_a_call_fails_at_once_when_its_recipient_exits(method: str, error: type[
         pending = asyncio.ensure_future(pair.a.ask("b", method, "/", {}))
         await asyncio.sleep(0)
         assert pair.sent
-        pair.a.gone("c")
+        pair.a.on_peer_gone("c")
         await asyncio.sleep(0)
         assert not pending.done()
-        pair.a.gone("b")
+        pair.a.on_peer_gone("b")
         with pytest.raises(error, match="its agent has exited"):
             await pending
         await pair.tasks.close()
@@ -109,7 +109,7 @@ def test_a_call_that_was_lost_is_sent_again(method: str) -> None:
 
     async def scenario() -> None:
         pair = Pair()
-        pair.a.met("b", 2)
+        pair.a.record_incarnation("b", 2)
         pair.cut = True
         pending = asyncio.ensure_future(pair.a.ask("b", method, "/", {}))
         await pair.until_sent(2)
@@ -127,7 +127,7 @@ def test_a_write_whose_response_was_lost_is_applied_once() -> None:
 
     async def scenario() -> None:
         pair = Pair()
-        pair.a.met("b", 2)
+        pair.a.record_incarnation("b", 2)
         pair.mute = True
         pending = asyncio.ensure_future(pair.a.ask("b", "POST", "/", {}))
         await pair.until_sent(1)
@@ -216,7 +216,7 @@ def test_an_agent_limits_the_number_of_concurrent_calls_from_each_other_agent(mo
             assert response is not None
             assert (response.status, response.headers["Retry-After"]) == (503, "1")
             assert b"no_leader" in response.body
-        pair.b.asked("c", Call(call_id="1", method="POST", path="/of-c", headers={}))
+        pair.b.on_call("c", Call(call_id="1", method="POST", path="/of-c", headers={}))
         free.set()
         assert [one.status for one in await asyncio.gather(*open_calls) if one] == [200] * 3
         assert pair.replay(pair.sent[3]) == [ENDED]
@@ -266,12 +266,12 @@ def test_a_call_to_the_old_leader_is_abandoned_when_a_new_leader_is_known(method
 
     async def scenario() -> None:
         pair = Pair()
-        pair.a.led_by("b")
+        pair.a.on_leader_changed("b")
         pair.cut = True
         plain, keyed, output = pair.ask(method), pair.ask(method, **{"Idempotency-Key": "k"}), pair.ask(OUTPUT)
         await asyncio.sleep(0)
-        pair.a.led_by("")
-        pair.a.led_by("c")
+        pair.a.on_leader_changed("")
+        pair.a.on_leader_changed("c")
         assert await keyed is None
         if method == "GET":
             assert await plain is None
@@ -279,7 +279,7 @@ def test_a_call_to_the_old_leader_is_abandoned_when_a_new_leader_is_known(method
             with pytest.raises(OutcomeUnknown, match="no longer the leader"):
                 await plain
         assert not output.done()
-        pair.a.gone("b")
+        pair.a.on_peer_gone("b")
         with pytest.raises(NoLeader):
             await output
         assert await pair.ask(method) is None  # not even sent to the old one
@@ -297,12 +297,12 @@ def test_a_late_response_from_the_old_leader_is_accepted() -> None:
         pair.cut = True
         pending = pair.ask()
         await asyncio.sleep(0)
-        pair.a.led_by("c")
+        pair.a.on_leader_changed("c")
         for _ in range(3):
             await asyncio.sleep(0)
         (call,) = pair.sent
         assert isinstance(call, Call)
-        pair.b.asked("a", call)
+        pair.b.on_call("a", call)
         response = await pending
         assert response is not None
         assert response.status == 200
@@ -341,7 +341,7 @@ def test_a_restarted_agent_rejects_a_write_sent_to_its_previous_process() -> Non
 
     async def scenario() -> None:
         pair = Pair()
-        pair.a.met("b", 1)
+        pair.a.record_incarnation("b", 1)
         with pytest.raises(OutcomeUnknown, match="restarted"):
             await pair.a.ask("b", "POST", "/", {})
         assert pair.asked == []
