@@ -142,17 +142,17 @@ class Writer:
 
         Returning after each item frees a snapshot's memory before the thread waits again.
         """
-        work = self._next()
+        work = self._take_next()
         match work:
             case None:
                 return False
             case _Install():
                 self._commit_snapshot(work)
             case _Rows():
-                self._commit_rows(self._group(work))
+                self._commit_rows(self._take_group(work))
         return True
 
-    def _next(self) -> _Rows | _Install | None:
+    def _take_next(self) -> _Rows | _Install | None:
         """Wait for the next queued item. Meanwhile update hard_state, and then run a checkpoint if one is due."""
         while not self._held:
             until = next((at for at in (self._save_at, self._idle_at, self._erase_at) if at is not None), None)
@@ -167,7 +167,7 @@ class Writer:
                     self._erase()
         return self._held.pop()
 
-    def _group(self, first: _Rows) -> list[_Rows]:
+    def _take_group(self, first: _Rows) -> list[_Rows]:
         """Collect as many queued writes as fit into one transaction.
 
         An item that does not fit is held for the next one.
@@ -190,16 +190,16 @@ class Writer:
         batches = list(fold(row for work in group for row in work.rows))
         if any(work.rows for work in group):
             self._transact(lambda: self._write(batches))
-            self._committed()
+            self._on_commit()
         if any(batch.log.erase for batch in batches):
             self._erase_at = self._clock()
-        self._after(group[-1].n, _last_ballot(batches))
+        self._report_durable(group[-1].n, _last_ballot(batches))
 
     def _commit_snapshot(self, work: _Install) -> None:
         self._transact(lambda: self._write_snapshot(work))
-        self._committed()
+        self._on_commit()
         self._erase_at = self._clock()  # the replaced rows may have contained credentials
-        self._after(work.n, None)
+        self._report_durable(work.n, None)
 
     def _write(self, batches: list[Batch]) -> LogBase:
         end = self._store.log_end
@@ -246,12 +246,12 @@ class Writer:
             raise
         self._store.log_end = end
 
-    def _committed(self) -> None:
+    def _on_commit(self) -> None:
         self._idle_at = self._clock() + FLOOR_SECONDS
         if self._save_at is None:
             self._save_at = self._idle_at
 
-    def _after(self, n: int, ballot: BallotRow | None) -> None:
+    def _report_durable(self, n: int, ballot: BallotRow | None) -> None:
         """Report that the writes up to number `n` are durable, and update `hard_state` if that is due.
 
         A new term or vote (`ballot`) is saved in `hard_state` before the report. Other updates can wait until after it.
@@ -310,7 +310,7 @@ class Writer:
         self._erase_at = self._clock() + FLOOR_SECONDS
         if not self._checkpoint():
             return
-        self._committed()
+        self._on_commit()
         try:
             if self._database.truncate_wal():
                 self._erase_at, self._tried_frames = None, 0
