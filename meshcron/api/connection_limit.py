@@ -23,7 +23,8 @@ LogProblem = Callable[[str, str, str], None]
 class ConnectionLimit:
     """Accepts connections from listening sockets while fewer than `most` are open; others wait in the kernel's queue.
 
-    `take` gets each connection and its address. The server calls `opened` and `closed` for each connection.
+    `take` gets each connection and its address. The server calls `on_connection_opened` and
+    `on_connection_closed` for each connection.
     """
 
     def __init__(self, take: Callable[[socket.socket, Any], None], *, most: int, warn: LogProblem) -> None:
@@ -45,11 +46,11 @@ class ConnectionLimit:
         self._pause()
         self._sockets = ()
 
-    def opened(self) -> None:
+    def on_connection_opened(self) -> None:
         """Counts a new connection."""
         self.connections += 1
 
-    def closed(self) -> None:
+    def on_connection_closed(self) -> None:
         """Counts a closed connection, and accepts again."""
         self.connections -= 1
         if self._retry is None:  # after a failed accept, wait for the timer

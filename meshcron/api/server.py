@@ -57,13 +57,13 @@ class ApiServer(HTTPServer):
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
         """Counts and serves a new connection."""
-        self._connection_limit.opened()
+        self._connection_limit.on_connection_opened()
         super().handle_stream(stream, address)
 
     def on_close(self, server_conn: object) -> None:
         """Counts a closed connection."""
         super().on_close(server_conn)
-        self._connection_limit.closed()
+        self._connection_limit.on_connection_closed()
 
     def _accept(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
         """Wraps an accepted connection in our stream class. Tornado's class closes some without a response."""

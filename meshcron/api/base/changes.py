@@ -107,7 +107,7 @@ class Changes:
                 client.end()
             await asyncio.sleep(0)
 
-    def written(self, rows: Sequence[Row]) -> None:
+    def on_rows_written(self, rows: Sequence[Row]) -> None:
         """Notes the catalog rows that were written to disk. No rows means that a snapshot replaced everything."""
         if not self._clients:
             return

@@ -441,7 +441,7 @@ class Handler(RequestHandler):
         opening, separator, closing = (b"[\n", b",\n", b"\n]") if self.pretty else (b"[", b",", b"]")
         started = False
         for objects in slices:
-            if started and not await self.sent():
+            if started and not await self.flush_to_client():
                 return
             if objects:
                 rows = to_builtins(objects) if isinstance(objects[0], Struct) else objects
@@ -455,7 +455,7 @@ class Handler(RequestHandler):
         if listing.total is not None:
             self.set_header("X-Total-Count", str(listing.total))
         for index, objects in enumerate(listing.slices):
-            if index and not await self.sent():
+            if index and not await self.flush_to_client():
                 return
             self.write(b"".join([short.encode(format_, json_object) async for json_object in paced(objects)]))
         self.finish()
@@ -466,7 +466,7 @@ class Handler(RequestHandler):
         self.set_header("Content-Type", media_type)
         self.set_header("X-Accel-Buffering", "no")
 
-    async def sent(self) -> bool:
+    async def flush_to_client(self) -> bool:
         """Flushes the output, as fast as the client reads. Returns False if the client has disconnected."""
         self._watch_caller()
         try:

@@ -53,7 +53,7 @@ class BackupHandler(Handler):
             raise self._use_a_voter()
         if reason := context.service.cluster.why_not_ready():
             raise NoLeader(f"this agent's data may be out of date: {reason}")
-        await self._written()
+        await self._wait_until_written()
         self.stream_as(MEDIA_TYPE)
         if self.request.method == "HEAD":
             return
@@ -62,7 +62,7 @@ class BackupHandler(Handler):
                 self.write(part)
                 try:
                     async with asyncio.timeout(STALL_SECONDS):
-                        if not await self.sent():
+                        if not await self.flush_to_client():
                             return
                 except TimeoutError:
                     log.warning("aborted a backup: the client has not read any data for %g s", STALL_SECONDS)
@@ -78,7 +78,7 @@ class BackupHandler(Handler):
         why = f"{self.context.settings.agent} has no copy of the cluster's data"
         return Conflict("agent", why, f"take the backup on a voter{f': {voters}' if voters else ''}")
 
-    async def _written(self) -> None:
+    async def _wait_until_written(self) -> None:
         service = self.context.service
         index = service.index()
         for _ in range(round(WRITTEN_SECONDS / POLL_SECONDS)):

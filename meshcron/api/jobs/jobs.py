@@ -94,9 +94,9 @@ class JobsHandler(Handler):
 
     patch = post  # for Dkron's clients
 
-    async def sent(self) -> bool:
+    async def flush_to_client(self) -> bool:
         """Flushes the output, then waits for this reader's turn among all readers of job lists."""
-        if not await super().sent():
+        if not await super().flush_to_client():
             return False
         await self.context.job_lists.turnstile.wait()
         return True

@@ -104,7 +104,7 @@ class OutputHandler(Handler):
                 pause = POLL_SECONDS_MIN
             if chunk.ended or (not chunk.data and not follow):
                 return
-            if not await self.sent():
+            if not await self.flush_to_client():
                 return
             if not chunk.data:
                 if await self.pause(pause):
@@ -127,7 +127,7 @@ class OutputHandler(Handler):
             if chunk.ended:
                 await self._send_end(name, found, chunk.next_offset, follow=follow)
                 return
-            if not await self.sent() or (not chunk.data and not follow):
+            if not await self.flush_to_client() or (not chunk.data and not follow):
                 return
             if not chunk.data:
                 if await self.pause(pause):
@@ -145,7 +145,7 @@ class OutputHandler(Handler):
         deadline, pause = self.context.monotonic() + COMMIT_WAIT_SECONDS, POLL_SECONDS_MIN
         name = self.context.service.job_name(found.uid) or name  # the job may have been renamed during the run
         while not (ending := self.context.service.execution(name, found.public_id)).status.final:
-            if not follow or not await self.sent():
+            if not follow or not await self.flush_to_client():
                 return
             if self.context.monotonic() >= deadline:
                 raise NoLeader("the cluster has not stored the result of this execution yet; try again")

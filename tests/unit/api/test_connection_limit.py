@@ -29,7 +29,7 @@ class LimitedServer:
 
     def _take(self, connection: socket.socket, address: Any) -> None:
         self.accepted.append(connection)
-        self.limit.opened()
+        self.limit.on_connection_opened()
 
     def connect(self) -> socket.socket:
         return socket.create_connection(self.listening.getsockname())
@@ -62,7 +62,7 @@ def test_connection_over_the_limit_is_accepted_only_after_another_closes(listeni
         await run_loop_briefly()
         assert len(server.accepted) == server.limit.connections == 2
         assert server.log_lines == [("not accepting HTTP connections until one closes", "", "2 are open")]
-        server.limit.closed()
+        server.limit.on_connection_closed()
         await run_loop_briefly()
         assert len(server.accepted) == 3
         server.close(*clients)
@@ -95,8 +95,8 @@ def test_the_http_server_stops_accepting_connections_when_it_runs_out_of_file_de
         server.limit.open([failing_socket])
         client = server.connect()
         await run_loop_briefly()
-        server.limit.opened()
-        server.limit.closed()
+        server.limit.on_connection_opened()
+        server.limit.on_connection_closed()
         await run_loop_briefly()
         assert failing_socket.failures == 1
         assert server.log_lines == [("temporarily unable to accept HTTP connections", "", "Too many open files")]

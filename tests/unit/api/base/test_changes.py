@@ -78,7 +78,7 @@ def test_repeated_changes_of_one_job_or_run_are_published_as_one_event() -> None
     def scenario(feed: ChangeFeed) -> None:
         run = feed.run()
         for _ in range(5):
-            feed.changes.written([run, feed.state()])
+            feed.changes.on_rows_written([run, feed.state()])
         feed.changes.turn()
         feed.changes.turn()
         run_id = run.execution.run_id
@@ -97,7 +97,7 @@ def test_lock_change_publishes_an_event_for_each_job_with_that_lock() -> None:
         feed.changes.turn()
         feed.listener.received.clear()
         for row in (MetaRow("lock db", "[]"), Drop("meta", ("lock db",))):
-            feed.changes.written([row, MetaRow("applied", "1 1 1")])
+            feed.changes.on_rows_written([row, MetaRow("applied", "1 1 1")])
             feed.changes.turn()
         assert sorted(feed.listener.events) == 2 * [("job", "copy", "copy")] + 2 * [("job", "report", "report")]
 
@@ -110,7 +110,7 @@ def test_event_for_a_deleted_job_includes_its_name() -> None:
     def scenario(feed: ChangeFeed) -> None:
         uid = feed.cluster.views.pop("backup").uid
         feed.cluster.index += 1
-        feed.changes.written([DropHistory(uid, 0, 0)])
+        feed.changes.on_rows_written([DropHistory(uid, 0, 0)])
         feed.changes.turn()
         assert feed.listener.events == [("job", "backup", "backup")]
 
@@ -152,7 +152,7 @@ def test_subscribers_get_one_event_for_all_jobs_after_a_snapshot_or_a_cluster_pa
     name, which stands for all jobs."""
 
     def scenario(feed: ChangeFeed) -> None:
-        feed.changes.written(rows)
+        feed.changes.on_rows_written(rows)
         feed.changes.turn()
         assert ("job", "", "") in feed.listener.events
         assert not any(name for _, name, _ in feed.listener.events)
@@ -165,11 +165,11 @@ def test_subscribers_get_one_summary_event_when_very_many_runs_change_at_once() 
     `run` event without a run ID."""
 
     def scenario(feed: ChangeFeed) -> None:
-        feed.changes.written([feed.run() for _ in range(NAMED_MAX)])
+        feed.changes.on_rows_written([feed.run() for _ in range(NAMED_MAX)])
         feed.changes.turn()
         assert len(feed.listener.events) == NAMED_MAX + 1  # and the job
         feed.listener.received.clear()
-        feed.changes.written([feed.run() for _ in range(1000)])
+        feed.changes.on_rows_written([feed.run() for _ in range(1000)])
         feed.changes.turn()
         assert sorted(feed.listener.events) == [("job", "backup", "backup"), ("run", "", "")]
 
@@ -198,7 +198,7 @@ def test_an_event_is_sent_to_many_subscribers_in_batches() -> None:
             feed.changes.add(one)
         with pytest.raises(NoEvents, match="101 clients are already subscribed"):
             feed.changes.add(Listener())
-        feed.changes.written([feed.run()])
+        feed.changes.on_rows_written([feed.run()])
         feed.changes.turn()
         assert sum(bool(one.received) for one in more) == CLIENTS_PER_BATCH - 1
         for _ in range(3):
@@ -218,7 +218,7 @@ def test_changes_are_not_collected_while_there_is_no_subscriber() -> None:
 
     def scenario(feed: ChangeFeed) -> None:
         feed.changes.remove(feed.listener)
-        feed.changes.written([feed.run()])
+        feed.changes.on_rows_written([feed.run()])
         feed.changes.add(feed.listener)
         feed.changes.turn()
         assert feed.listener.received == []
