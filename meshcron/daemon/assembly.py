@@ -96,13 +96,13 @@ def build(context: Context, loaded: Loaded) -> Parts:
     local = local_token(context.data_dir, identity.node_id, wall_us)
     driver: Driver
 
-    def happened(event: Event) -> None:
+    def on_event(event: Event) -> None:
         driver.handle(event)
 
-    def persisted(n: int) -> None:
+    def on_persisted(n: int) -> None:
         driver.on_persisted(n)
 
-    processes, writer = _processes(context, happened), _writer(context, persisted)
+    processes, writer = _processes(context, on_event), _writer(context, on_persisted)
     mesh = _mesh(context, writer)
     endpoint = mesh.open()
     agent = Agent(_settings(context, loaded, local, wall_us, endpoint), loaded)
@@ -132,10 +132,10 @@ def build(context: Context, loaded: Loaded) -> Parts:
     )
 
 
-def _processes(context: Context, happened: Callable[[Event], None]) -> Processes:
+def _processes(context: Context, on_event: Callable[[Event], None]) -> Processes:
     return Processes(
         context.data_dir / "executions",
-        happened,
+        on_event,
         policy=RunAsPolicy(tuple(context.config.run_as), context.config.no_new_privileges),
         output_bytes_max=context.config.output_max_bytes,
         wall_clock_us=wall_clock_us,
@@ -144,21 +144,21 @@ def _processes(context: Context, happened: Callable[[Event], None]) -> Processes
     )
 
 
-def _writer(context: Context, persisted: Callable[[int], None]) -> Writer:
-    def reserve_released() -> None:
+def _writer(context: Context, on_persisted: Callable[[int], None]) -> Writer:
+    def on_reserve_released() -> None:
         log.error("the disk is full: the reserved space was released; free some space")
         context.disk_alert.reserve_released(wall_clock_us(), random_id)
 
-    def failed(error: BaseException) -> None:
+    def on_write_failed(error: BaseException) -> None:
         probe_journal(context.data_dir)
         context.shutdown.halt(f"cannot write to disk: {describe_error(error, context.data_dir)}")
         context.disk_alert.write_failed(wall_clock_us(), random_id)
 
     return Writer(
         context.store,
-        on_persisted=persisted,
-        on_failure=failed,
-        on_low_disk=reserve_released,
+        on_persisted=on_persisted,
+        on_failure=on_write_failed,
+        on_low_disk=on_reserve_released,
         hop=asyncio.get_running_loop().call_soon_threadsafe,
         clock=monotonic_seconds,
     )
