@@ -271,7 +271,7 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             removed.append(client.call("DELETE", url_path("members", name)).value)
         except ApiFailure as error:
             raise _with_nearest(client, name, error) from None
-        _left(screen, removed[-1])
+        _print_leaving(screen, removed[-1])
         if name == order[-1]:
             subject = "The machines still have" if order[1:] else "The machine still has"
             screen.line(f"{subject} the cluster key, and can use it to join again.")
@@ -325,12 +325,12 @@ def leave(client: Client, screen: Screen) -> None:
         message = f'{error.reason}; "meshcron members rm NAME" on another machine also removes this one'
         raise Failure(message, NOT_ALLOWED) from None
     screen.result(response.value)
-    _left(screen, response.value)
+    _print_leaving(screen, response.value)
     warn_of_lost_machine(screen, response.value["name"], losing)
     warn_of_blocked_removal(screen, before, [response.value["name"]])
 
 
-def _left(screen: Screen, response: Member) -> None:
+def _print_leaving(screen: Screen, response: Member) -> None:
     name = response["name"]  # a removed agent is disconnected, so it learns of its removal last
     screen.line(f'{name} is leaving. Stop its agent when "meshcron members" on another machine no longer lists it.')
 
