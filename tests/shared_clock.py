@@ -198,8 +198,8 @@ class AgentClocks:
         def hear_after_jump(ring: Ring, beat: Heartbeat, now_boot_us: int) -> bool:
             return hear(ring, sent_later(beat, time.time_ns() // 1000 - beat.wall_us), now_boot_us)
 
-        hear = Ring.heartbeat
-        override(Ring, "heartbeat", hear_after_jump)
+        hear = Ring.on_heartbeat
+        override(Ring, "on_heartbeat", hear_after_jump)
         self._after_each_jump(Ring, "discount_own_pause", hear_the_others)
         self._after_each_jump(OverdueWatch, "notice_absence", keep_checking)
 

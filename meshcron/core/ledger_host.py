@@ -84,11 +84,11 @@ class AgentHost:
     def gates(self) -> tuple[tuple[str, int], ...]:
         return self._known().gates()
 
-    def may_lead(self, now: Instant, *, is_current: bool) -> bool:
-        return self._handshake().may_lead(now, is_current=is_current)
+    def check_may_lead(self, now: Instant, *, is_current: bool) -> bool:
+        return self._handshake().check_may_lead(now, is_current=is_current)
 
     def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
         self._handshake().ledger_seen(cluster, leader, gates, turn)
 
-    def outlived(self, generation: int, turn: Turn) -> None:
-        self._merging().outlived(generation, turn)
+    def on_cluster_recovered(self, generation: int, turn: Turn) -> None:
+        self._merging().on_cluster_recovered(generation, turn)

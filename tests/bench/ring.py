@@ -156,13 +156,13 @@ class Ring:
             return
         peer.heard += 1
         peer.ring.discount_own_pause(self.now_us)
-        peer.ring.heartbeat(beat, self.now_us)
+        peer.ring.on_heartbeat(beat, self.now_us)
         if beat.profile.node_id == self.leader and peer.info.node_id != self.leader:
             peer.ring.adopt_failed(beat.failed, self.now_us)
             self._send_if_due(peer)
 
     def _connection_closed(self, peer: Peer, gone: str) -> None:
-        peer.ring.gone(gone)
+        peer.ring.mark_exited(gone)
         if peer.info.node_id == self.leader and peer.ring.detect_failures(
             self.nodes, self.voters, SECOND_US, self.now_us
         ):

@@ -115,7 +115,7 @@ class Bench:
         turn = Turn(Instant(self.now_us, self.now_us))
         ledger.check_lease(turn)
         act(turn)
-        if ledger.won(self.now_us) is not None:
+        if ledger.take_election_win(self.now_us) is not None:
             ledger.lead(turn)
             ledger.propose(entries.Noop(ledger.term, 0, 0), turn)
         self.look(node)
@@ -172,7 +172,7 @@ class Bench:
 
     def arrive(self, source: str, target: str, message: LedgerMessage) -> None:
         node = self.nodes[target]
-        self.turn(node, lambda turn: node.ledger and node.ledger.message(source, message, turn))
+        self.turn(node, lambda turn: node.ledger and node.ledger.on_message(source, message, turn))
 
     def oldest(self, source: str, target: str) -> tuple[str, str, LedgerMessage]:
         found = next((one for one in self.net if one[:2] == (source, target)), None)
@@ -270,7 +270,7 @@ class Bench:
                 node.slow = False
             case "campaign" if ledger is not None:
                 ledger._election._due_boot_us = self.now_us
-                self.turn(node, ledger.woke)
+                self.turn(node, ledger.on_timer)
             case "propose" if ledger is not None:
                 self.turn(node, lambda turn: ledger.propose(entries.Noop(0, len(self.committed), 1), turn))
             case "roster" if ledger is not None:
@@ -279,7 +279,7 @@ class Bench:
             case "hand" if ledger is not None:
                 self.turn(node, lambda turn: ledger.hand_over(names[0], turn))
             case "gone" if ledger is not None:
-                self.turn(node, lambda turn: ledger.gone(names[0], turn))
+                self.turn(node, lambda turn: ledger.on_agent_exited(names[0], turn))
             case _:
                 raise AssertionError(f"no such command, or its node is down: {verb} {node.name}")
 
@@ -293,7 +293,7 @@ class Bench:
                 self.now_us = until_us
                 return
             self.now_us = max(self.now_us, wake_us) + 20  # a turn takes time
-            self.turn(node, lambda turn, node=node: node.ledger and node.ledger.woke(turn))  # type: ignore[misc]
+            self.turn(node, lambda turn, node=node: node.ledger and node.ledger.on_timer(turn))  # type: ignore[misc]
             self.flush()
         raise AssertionError("time stands still")
 
@@ -318,7 +318,7 @@ class Bench:
 
 
 def _persisted(ledger: RaftLedger, n: int, turn: Turn) -> None:
-    ledger.persisted(n, turn.now.boot_us)
+    ledger.on_write_persisted(n, turn.now.boot_us)
 
 
 def _wake(node: Node, now_us: int) -> int | None:

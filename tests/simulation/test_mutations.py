@@ -136,7 +136,7 @@ MUTATIONS = (
     Mutation(
         "an agent speaks for its own executions",
         dispatch.Dispatch,
-        "run_ack",
+        "on_run_ack",
         "execution is None or execution.node_id != sender or",
         "execution is None or",
         senders.outsiders_scenario,
@@ -163,7 +163,7 @@ MUTATIONS = (
     Mutation(
         "who has lost its leader stands",
         Election,
-        "woke",
+        "on_timer",
         "self._start_pre_vote(turn)",
         "pass",
         seeds.test_a_leader_is_elected_after_each_burst_of_faults,
@@ -586,7 +586,7 @@ MUTATIONS = (
     Mutation(
         "a run's parameters are not published",
         dispatch.Dispatch,
-        "opened",
+        "on_executions_opened",
         "len(theirs) < PUBLISH_MIN or (theirs[0].env or {}).keys() - {LOGICAL_TIME}",
         "len(theirs) < PUBLISH_MIN",
         orders.test_the_parameters_of_a_run_are_sent_only_to_the_agents_that_execute_it,
@@ -658,7 +658,7 @@ MUTATIONS = (
     Mutation(
         "a higher generation ends the old one",
         Merging,
-        "outlived",
+        "on_cluster_recovered",
         "if generation <= self._fencing.fence.generation:",
         "if True:",
         recovery.test_after_a_recovery_the_lost_voters_rejoin_as_new_members,
@@ -667,9 +667,9 @@ MUTATIONS = (
     Mutation(
         "a member's word makes no other cluster",
         Handshake,
-        "heard",
+        "on_join_request",
         "self._call_back(profile, turn)\n    elif",
-        "self._merging.met(Party(hello.cluster, hello.unused, 0), turn)\n    elif",
+        "self._merging.on_cluster_found(Party(hello.cluster, hello.unused, 0), turn)\n    elif",
         partial(
             senders.test_a_member_cannot_dissolve_its_cluster_by_pretending_to_belong_to_another_cluster,
             "",
@@ -680,7 +680,7 @@ MUTATIONS = (
     Mutation(
         "who was refused moves nothing",
         Handshake,
-        "heard",
+        "on_join_request",
         "self._rejection_reason(hello, member)",
         "False",
         partial(
@@ -729,7 +729,7 @@ MUTATIONS = (
     Mutation(
         "a snapshot that died with its receiver is sent again",
         replication.Replication,
-        "appended",
+        "on_append_response",
         "0 <= message.last_index < raft.log.base_index",
         "False",
         disks.test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one,
@@ -765,7 +765,7 @@ MUTATIONS = (
     Mutation(
         "the lease counts from the sending",
         replication.Replication,
-        "appended",
+        "on_append_response",
         "progress.acked_sent_us, progress.promised_us = message.sent_boot_us, message.election_timeout_us",
         "progress.acked_sent_us, progress.promised_us = turn.now.boot_us, message.election_timeout_us",
         leadership.test_delayed_acknowledgements_do_not_extend_the_lease_of_a_leader,
@@ -1175,7 +1175,7 @@ MUTATIONS = (
     Mutation(
         "who is refused forms no cluster",
         Handshake,
-        "_refused",
+        "_on_join_refused",
         "self._admission.formation.heard_of_cluster(turn.now.boot_us)",
         "pass",
         partial(not_joined, membership.test_an_agent_that_a_cluster_refuses_does_not_form_its_own_cluster),
@@ -1211,7 +1211,7 @@ MUTATIONS = (
     Mutation(
         "who forms a cluster forgets whom it obeyed",
         Leadership,
-        "elected",
+        "on_election_won",
         "self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
         "pass",
         membership.test_a_former_worker_runs_jobs_in_a_new_cluster_that_it_forms_itself,

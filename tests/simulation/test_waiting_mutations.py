@@ -157,7 +157,7 @@ MUTATIONS = (
     Mutation(
         "children start after the last machine",
         Children,
-        "applied",
+        "on_entry_applied",
         "state.jobs.get(before.uid), state.is_open(run_id)",
         "state.jobs.get(before.uid), bool(state.run_open.get(run_id))",
         the_check_of_a_parent_passes_on_only_one_of_two_machines,
@@ -166,7 +166,7 @@ MUTATIONS = (
     Mutation(
         "a machine remembers that when_idle has run",
         WhenIdle,
-        "heard",
+        "on_idle_message",
         "self.state = IdleState(self.state.after_us, message.woken_us)",
         "pass",
         a_woken_machine_runs_a_job_and_stays_on,

@@ -164,7 +164,7 @@ class NoQuorum:
             Message(id=id_, receiver=receiver, notices=notices), replace(outage, receivers=(receiver,))
         )
 
-    def delivered(self, message: str, result: SendResult, turn: Turn) -> None:
+    def on_delivery_result(self, message: str, result: SendResult, turn: Turn) -> None:
         """Handle the result of a delivery attempt. A failed delivery is retried for as long as there is no leader."""
         sending = next((delivery for delivery in self._sending.values() if delivery.message.id == message), None)
         if sending is None:

@@ -168,7 +168,7 @@ class EntryContext:
         self.now = Moment(index, max(wall_us, last_us + offset_us), offset_us)
         self.health.begin(self.rows, self.now)
 
-    def execution_number(self) -> int:
+    def allocate_number(self) -> int:
         """Allocate the sequence number (`index`) of a new execution, which sorts after those of earlier log entries."""
         if self.state.protocol < Change.UNIQUE_IDS:
             return self.index
@@ -207,11 +207,11 @@ class EntryContext:
         self.rows.append(ExecutionRow(execution))
         self.applied.opened.append(execution)
         if not execution.is_backfill:
-            self._assigned(execution.uid, execution.node_id, execution.scheduled_wall_us)
+            self._record_assignment(execution.uid, execution.node_id, execution.scheduled_wall_us)
 
-    def _assigned(self, uid: int, node_id: str, tick_wall_us: int) -> None:
+    def _record_assignment(self, uid: int, node_id: str, tick_wall_us: int) -> None:
         if self.state.has_health and (job := self.state.jobs.get(uid)):
-            self.health.assigned(job, node_id, tick_wall_us)
+            self.health.record_assignment(job, node_id, tick_wall_us)
 
     def add_pending(self, value: Pending) -> None:
         if (
@@ -221,9 +221,9 @@ class EntryContext:
             and value.key not in self.state.waiting
         ):
             if value.has_machine:
-                self._assigned(value.uid, value.node_id, value.scheduled_wall_us)
+                self._record_assignment(value.uid, value.node_id, value.scheduled_wall_us)
             elif value.kind == "child":
-                self.health.triggered(self.state.jobs[value.uid], value.scheduled_wall_us)
+                self.health.record_child_trigger(self.state.jobs[value.uid], value.scheduled_wall_us)
         self.state.add_pending(value)
         self.rows.append(row_of(value))
         self.applied.touched.add(value.uid)
@@ -245,11 +245,11 @@ class EntryContext:
             node_ids = tuple(new if node_id == old else node_id for node_id in run.node_ids)
             self.add_pending(replace(run, lost=lost, node_ids=node_ids))
 
-    def number_after(self, run: WaitingRun | None) -> int:
+    def allocate_number_after(self, run: WaitingRun | None) -> int:
         """Return the number of a new record. The first one of a run that has waited takes over the number of the record
         that showed it, so that the ID which users have seen stays valid."""
         if run is None or not run.index or run.index in self._reused:
-            return self.execution_number()
+            return self.allocate_number()
         self._reused.add(run.index)
         return run.index
 
@@ -293,7 +293,7 @@ class EntryContext:
         """
         if not index:
             state.recorded += 1
-            index = self.number_after(run)
+            index = self.allocate_number_after(run)
         member = self.state.member_of(node_id)
         ended = f"{run_id}#{index}|{run.key}" if run else f"{run_id}#{index}"
         record = Execution(
@@ -342,7 +342,7 @@ class EntryContext:
         last_success_wall_us, is_late = state.last_success_wall_us, origin is Origin.LATE_RESULT
         if self.state.has_health:
             failure = self._count(state, final, origin)
-            had_problem = self.health.ended(state, failure or final, is_late=is_late)
+            had_problem = self.health.on_execution_ended(state, failure or final, is_late=is_late)
             self.applied.touched.add(state.uid)
         else:
             _count_before_protocol_6(state, final, origin)
@@ -450,7 +450,7 @@ class EntryContext:
         self.rows.append(ExecutionRow(asked))
         self.applied.stopping.append(asked)
 
-    def clock(self, cluster_us: int, wall_us: int, offset_us: int) -> object:
+    def record_clock(self, cluster_us: int, wall_us: int, offset_us: int) -> object:
         """Store the clock readings that an entry carries, and expire cached responses. Cluster time never decreases."""
         self.state.clock = LoggedClock(
             max(cluster_us, self.state.clock.cluster_us), wall_us, offset_us, self.state.epoch

@@ -23,7 +23,7 @@ class HealthEntries:
         self._records = context.health
         self._notifications = notifications
 
-    def overdue(self, entry: entries.JobsOverdue) -> object:
+    def apply_jobs_overdue(self, entry: entries.JobsOverdue) -> object:
         self._records.start_counting(self._context.now.wall_us)
         if sleep := entry.sleep:
             self._context.rows += note_sleep(self._state, sleep.node_id, sleep.from_cluster_us, sleep.until_cluster_us)
@@ -37,13 +37,13 @@ class HealthEntries:
     def _alert(self, job: JobState, item: entries.Finding) -> Health | None:
         alerts = self._records.alerts
         if isinstance(item, entries.HungRun):
-            return alerts.hung(job, item)
+            return alerts.mark_hung(job, item)
         if isinstance(item, entries.Reminder):
-            return alerts.reminder(job, item)
+            return alerts.repeat_alert(job, item)
         runs = [run for run in self._state.waiting_for(job.uid) if not run.is_backfill]
         if item.node_id:
             runs = [run for run in runs if run.node_id in (item.node_id, "")]
-        return alerts.overdue(job, item, is_held=any(is_wait_for_pause(run.reason) for run in runs))
+        return alerts.mark_overdue(job, item, is_held=any(is_wait_for_pause(run.reason) for run in runs))
 
     def _notice(self, job: JobState, health: Health) -> Notice:
         now_us = self._context.now.wall_us
@@ -60,16 +60,16 @@ class HealthEntries:
             last_success_wall_us=health.success_wall_us,
         )
 
-    def derived(self, entry: entries.ProblemsDerived) -> object:
+    def apply_derived_problems(self, entry: entries.ProblemsDerived) -> object:
         node_ids = {member.name: member.node_id for member in self._state.members.values()}
         for uid, problem in entry.items:
             if job := self._state.jobs.get(uid):
-                self._records.derived(job, node_ids.get(problem.machine, ""), problem)
+                self._records.record_derived_problem(job, node_ids.get(problem.machine, ""), problem)
         if entry.is_last:
             self._records.finish_deriving()
         return None
 
-    def applied(self, entry: entries.Entry) -> None:
+    def on_entry_applied(self, entry: entries.Entry) -> None:
         """Follow an entry that was just applied, whatever it has changed."""
         state, context = self._state, self._context
         if isinstance(entry, entries.MemberTags):
@@ -81,7 +81,7 @@ class HealthEntries:
             self._follow_holders(state.jobs[uid])
         for closed in context.applied.closed:
             if closed.started_wall_us and not closed.is_check and (job := state.jobs.get(closed.uid)):
-                self._records.alerts.ended(job, closed)
+                self._records.alerts.on_execution_ended(job, closed)
         if state.health.runs and context.applied.closed:
             context.rows += forget_ended(state)
         if state.health.attempts:
@@ -110,4 +110,4 @@ class HealthEntries:
         if holders:
             self._records.holder_removed(job, "")
         for _, holder in sorted(item for item in holders.items() if item[1].node_id not in records):
-            self._records.assigned(job, holder.node_id, holder.due_wall_us or job.cursor_wall_us + 1)
+            self._records.record_assignment(job, holder.node_id, holder.due_wall_us or job.cursor_wall_us + 1)

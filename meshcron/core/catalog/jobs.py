@@ -107,7 +107,7 @@ class Jobs:
         if gets_enabled or entry.lost_wall_us:
             note_edited_parent(self._context, state, entry.lost_wall_us)
         if self._state.has_health and state.job.listed:
-            self._context.health.edited(state, old.job if old else None)
+            self._context.health.on_job_edited(state, old.job if old else None)
 
     def _created(self, entry: entries.JobPut) -> JobState:
         return JobState(
@@ -158,7 +158,7 @@ class Jobs:
         self._context.rows += [DropHistory(state.uid, 0, 0)]
         self._stops.drop_pending_of(state, quietly=True)
         self._stops.stop_armed(state)
-        self._context.health.deleted(state.uid)
+        self._context.health.on_job_deleted(state.uid)
         if state.open_ids:
             self._state.hidden[state.uid] = state
             self._context.rows.append(job_row(state, hidden=True))
@@ -201,7 +201,7 @@ class Jobs:
             state.success_count = state.error_count = 0
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""
-            self._context.health.cleared(state)
+            self._context.health.forget_results(state)
         drop = DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us)
         if self._state.protocol >= Change.KEPT_FAILURES and state.job.history == History() and not entry.clear:
             drop = replace(drop, keep_failed_runs=FAILURES_KEPT, keep_last_run=True)

@@ -147,7 +147,7 @@ class Monitors:
             id=execution_id(self._state.cluster, f"{run_id}#{self._context.index}", "", 1),
             uid=state.uid,
             run_id=run_id,
-            index=self._context.execution_number(),
+            index=self._context.allocate_number(),
             revision=state.revision,
             attempt=1,
             trigger="ping",

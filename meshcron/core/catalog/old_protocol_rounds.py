@@ -37,7 +37,7 @@ class OldProtocolRounds:
         is_counted = Change.ROUNDS <= self._state.protocol < Change.SCHEDULED_ROUNDS
         return is_counted and child.job.has_several_parents and not child.job.disabled
 
-    def ended(self, child: JobState, parent: str, final: Execution) -> None:
+    def on_parent_run_ended(self, child: JobState, parent: str, final: Execution) -> None:
         """Note that a run of a parent has ended, whether or not it triggers the child. Repeating this has no effect."""
         if self._has_rounds(child) and not is_manual_run(final.run_id) and not self._state.is_for_past(final):
             self._end(child, parent, logical_in(final.env) or max(final.scheduled_wall_us, final.until_wall_us))
@@ -81,7 +81,7 @@ class OldProtocolRounds:
         health = self._state.health.get(parent.uid) if parent and parent.job.disabled else None
         return health.disabled_tick_wall_us if health else 0
 
-    def edited(self, child: JobState, parent: str, lost_us: int) -> None:
+    def on_parent_edited(self, child: JobState, parent: str, lost_us: int) -> None:
         """Let a parent that was just enabled take part in the current round, unless its time has passed.
 
         The last time that an edit has cost it (0 = none) counts as a skipped run, unless the round covers that time.
@@ -125,7 +125,7 @@ class OldProtocolRounds:
             return False
         return (logical_in(env) or requested_us) <= self._current(child)[1].after_wall_us
 
-    def with_latest_time(self, child: JobState, parent: str, env: dict[str, str] | None) -> dict[str, str] | None:
+    def record_logical_time(self, child: JobState, parent: str, env: dict[str, str] | None) -> dict[str, str] | None:
         """Note the logical time with which a parent triggers a child. Returns `env` with the latest time of the round.
 
         It has none if a parent's run had none, because that may have been the latest.
@@ -140,7 +140,7 @@ class OldProtocolRounds:
         known = [times.get(name, "") for name in sorted(child.job.parent_jobs)]
         return env | {LOGICAL_TIME: max(known, key=datetime.fromisoformat)} if all(known) else env
 
-    def triggered(self, child: JobState, parent: str, at_us: int) -> int | None:
+    def record_trigger(self, child: JobState, parent: str, at_us: int) -> int | None:
         """Note that a parent triggers a child. Once all have, returns the latest wall time at which one did."""
         join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
         done = {*(join.parents if join else ()), parent} & parents

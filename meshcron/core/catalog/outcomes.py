@@ -61,7 +61,7 @@ class Outcomes:
                 self._state.add_open(running)
                 self._context.rows.append(ExecutionRow(running))
                 if job := self._state.jobs.get(running.uid):
-                    self._context.health.alerts.started(job, running)
+                    self._context.health.alerts.on_execution_started(job, running)
         return None
 
     def asleep(self, entry: entries.MachinesAsleep) -> object:
@@ -94,7 +94,7 @@ class Outcomes:
                 continue
             final = finished(execution, _as_shutdown(self._state, execution, item)) if execution else None
             if execution is None or final is None:
-                self._late.came(item, states, entry.cluster_us)
+                self._late.on_late_result(item, states, entry.cluster_us)
                 continue
             self._state.remove_open(execution)
             hidden = self._state.hidden.get(final.uid)
@@ -203,7 +203,7 @@ class LostExecutions:
             self._context.drop_pending(self._state.late[self._state.late_order[0][1]])
         self._context.add_pending(LateResult(lost, counted))
 
-    def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
+    def on_late_result(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
         """Correct the record of a lost execution when its real result arrives late.
 
         A late failure starts no retry, because retrying was already decided when the execution was lost. A late success
@@ -240,7 +240,7 @@ class LostExecutions:
             # The stored record may have another reason. Protocol 5 continues with it only for a gap, older ones never.
             if stored and (self._state.has_health or (stored.is_gap and self._state.has_one_waiting_model)):
                 final = stored
-            self._children.corrected(state.job, final, cluster_us, waits=waits_again)
+            self._children.on_late_result(state.job, final, cluster_us, waits=waits_again)
         else:  # another attempt has already followed
             self._context.rows.append(ExecutionRow(final))
         self._correct_job(state, late, final, cluster_us, waits_again=waits_again)
@@ -266,7 +266,7 @@ class LostExecutions:
         state.error_count = max(0, state.error_count - 1)  # the real result is counted instead of the loss
         self._context.finish(state, final, Origin.LATE_RESULT)
         if waits_again and self._state.has_health:
-            self._context.health.repeated(state, final)
+            self._context.health.forget_loss(state, final)
 
     def _explain(self, late: LateResult, item: ResultItem) -> None:
         """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays
@@ -366,7 +366,7 @@ class Retries:
         else:
             self._context.add_pending(retry)
         if self._context.state.has_health:
-            self._context.health.retried(final)
+            self._context.health.keep_failed_attempt(final)
         return True
 
     def _waits_for_boot(self, job: Job, failed: Execution) -> bool:

@@ -49,7 +49,7 @@ class Ticks:
 
     def intents(self, entry: entries.Intents) -> object:
         """Apply the leader's decisions to launch runs: create the executions of each decision that is still valid."""
-        self._context.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
+        self._context.record_clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
         for item in entry.items:
             state = self._state.jobs.get(item.uid)
@@ -162,7 +162,7 @@ class Ticks:
         if pending and item.targets and (target := self._state.members.get(item.targets[0])):
             self._context.note_move(run_id, pending.node_id, target.node_id)
         if pending is not None and pending.has_machine:
-            self._away.decided(state, item, pending)
+            self._away.apply_decision(state, item, pending)
             return
         is_held = state.job.has_conditions or (item.trigger == "catch_up" and self._state.has_one_waiting_model)
         closed, has_started = drained(self._state, state, self._state.clock.cluster_us), False
@@ -174,7 +174,7 @@ class Ticks:
                 id=self._id(item, run_id, member.node_id, pending),
                 uid=item.uid,
                 run_id=run_id,
-                index=self._context.number_after(pending),
+                index=self._context.allocate_number_after(pending),
                 revision=item.revision,
                 attempt=item.attempt,
                 trigger=item.trigger,

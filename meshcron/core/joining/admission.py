@@ -82,7 +82,7 @@ class Admission:
 
     # Addresses
 
-    def found(self, host: str, port: int, node_id: str, now_boot_us: int, *, joined: bool = False) -> None:
+    def on_address_found(self, host: str, port: int, node_id: str, now_boot_us: int, *, joined: bool = False) -> None:
         """Add an address from mDNS or from the operator (`joined`), and schedule a join request to it soon."""
         self.learn(host, port, node_id, now_boot_us, confirmed=False)
         if known := self._addresses.get((host, port)):
@@ -279,7 +279,7 @@ class Admission:
         strangers = [item for item in due if item[1].is_unconfirmed][: max(0, UNCONFIRMED_PROBES_MAX - under_way)]
         return [item for item in due if not item[1].is_unconfirmed] + strangers
 
-    def answered(self, host: str, port: int, profile: Profile, turn: Turn, *, cluster: str) -> None:
+    def on_join_response(self, host: str, port: int, profile: Profile, turn: Turn, *, cluster: str) -> None:
         """Mark an address as confirmed after it responded to a join request.
 
         `cluster` is the id of the responding agent's cluster, or "" if that agent has none.
@@ -318,13 +318,13 @@ class Admission:
             known.next_boot_us = self._probe_boot_us = now_boot_us + PROBE_MIN_US
             self._round_boot_us = 0
 
-    def referred(self, gate: Endpoint, now_boot_us: int, *, to_member: bool) -> None:
+    def on_referral(self, gate: Endpoint, now_boot_us: int, *, to_member: bool) -> None:
         """Add an address from another agent's response. With `to_member`, a member there can admit new agents."""
         self.learn(gate.host, gate.gate_port, "", now_boot_us)
         if to_member and (known := self._addresses.get((gate.host, gate.gate_port))):
             known.has_cluster = known.admits = True
 
-    def called(self, profile: Profile, now_boot_us: int) -> None:
+    def on_member_join_request(self, profile: Profile, now_boot_us: int) -> None:
         """Handle a join request that a cluster member sent to this agent while this agent has no cluster.
 
         This agent postpones forming its own cluster, and schedules a join request to that member.
@@ -342,7 +342,7 @@ class Admission:
             known.next_boot_us = min(known.next_boot_us, soon)
             self._probe_boot_us = min(self._probe_boot_us, known.next_boot_us)
 
-    def formed(self, now_boot_us: int) -> None:
+    def on_cluster_formed(self, now_boot_us: int) -> None:
         """Contact the waiting agents immediately after this agent has formed a cluster, instead of waiting for their
         retries."""
         waiting = sorted(self._addresses.values(), key=lambda address: address.next_boot_us)[:SEARCH_PROBES_MAX]

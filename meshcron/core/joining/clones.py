@@ -106,7 +106,7 @@ class Clones:
         start_id, _, at_us = echo.rpartition("-")
         return start_id == self._start_id and at_us.isdecimal() and now_boot_us - int(at_us) <= ECHO_US
 
-    def met(self, profile: Profile, echo: str, turn: Turn) -> None:
+    def on_join_request(self, profile: Profile, echo: str, turn: Turn) -> None:
         """Record a join request from a suspected duplicate. Once it is proven to be a copy, raise one alarm."""
         if len(self._since) >= REMEMBERED:
             del self._since[next(iter(self._since))]

@@ -130,14 +130,14 @@ class Handshake:
         self._led_boot_us = turn.now.boot_us
         self._consider_forming(turn)
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         if not self._known.cluster and self._admission.formation.can_form:
             self._admission.formation.discount_stall(turn.now.boot_us)
         if self._hears_leader(turn.now):
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
         elif self._is_removed:  # no member may be left to say so
-            self._refused(Refused(REMOVED, expired=self._settings.node_id in self._state.expired), turn)
+            self._on_join_refused(Refused(REMOVED, expired=self._settings.node_id in self._state.expired), turn)
         self._consider_forming(turn)
         self._probe(turn)
         if self._etcd is not None:
@@ -162,9 +162,9 @@ class Handshake:
         ):
             self._ledger.form(turn)
 
-    def formed(self, turn: Turn) -> None:
+    def on_cluster_formed(self, turn: Turn) -> None:
         """Notify the agents that are searching for a cluster that this agent has formed one."""
-        self._admission.formed(turn.now.boot_us)
+        self._admission.on_cluster_formed(turn.now.boot_us)
 
     # On etcd
 
@@ -181,7 +181,7 @@ class Handshake:
         elif leader and not self._known.is_heard(leader, turn.now) and self._etcd.is_due(leader, turn.now.boot_us):
             self._etcd.request(leader, gates, self._build_hello(), turn)
 
-    def may_lead(self, now: Instant, *, is_current: bool = False) -> bool:
+    def check_may_lead(self, now: Instant, *, is_current: bool = False) -> bool:
         """Whether this agent may become the leader on etcd. A removed or rejected agent may not admit itself.
 
         `is_current` means that all entries in etcd are applied. Until then, a former member that is missing from its
@@ -234,7 +234,7 @@ class Handshake:
                 return False
             if not unled and node_id in self._ring.closed:
                 return True
-            return self._known.is_in_touch(node_id, turn.now) or self._is_connecting(node_id, turn.now)
+            return self._known.is_in_touch(node_id, turn.now) or self._await_first_heartbeat(node_id, turn.now)
 
         def is_outsider(node_id: str) -> bool:
             return bool(self._known.cluster) and self._known.member(node_id) is None
@@ -266,7 +266,7 @@ class Handshake:
             host for member in self._known.roster() if member.node_id in replicas for host in hosts_of(member)
         )
 
-    def _is_connecting(self, node_id: str, now: Instant) -> bool:
+    def _await_first_heartbeat(self, node_id: str, now: Instant) -> bool:
         """Whether the first heartbeat of a member of a large cluster is probably on its way.
 
         Its address is known, so a join request would only slow down the connection. After a restart, the voters need
@@ -284,11 +284,11 @@ class Handshake:
             }
         return now.boot_us - self._awaited.setdefault(node_id, now.boot_us) < UNHEARD_US
 
-    def found(self, event: Found, turn: Turn) -> None:
-        self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
+    def on_address_found(self, event: Found, turn: Turn) -> None:
+        self._admission.on_address_found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
         self._probe(turn)
 
-    def moved(self, turn: Turn) -> None:
+    def on_address_changed(self, turn: Turn) -> None:
         """Tell all members this agent's new address, by sending each a join request. They would otherwise dial the old
         one.
 
@@ -309,7 +309,7 @@ class Handshake:
     # Receiving join requests
 
     def answer(self, hello: Hello, now: Instant) -> GateMessage:
-        """Return the response to a join request, without changing state. `heard` makes the state changes afterwards."""
+        """Return the response to a join request, without changing state. `on_join_request` changes it afterwards."""
         profile, ours = self._known.profile(), self._known.cluster
         if not ours:
             return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
@@ -447,7 +447,7 @@ class Handshake:
             return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
         return Refused(REMOVED, expired=hello.profile.node_id in self._state.expired)
 
-    def heard(self, hello: Hello, turn: Turn) -> None:
+    def on_join_request(self, hello: Hello, turn: Turn) -> None:
         """Update this agent's state for a join request, after `answer` has produced the response.
 
         Depending on the sender, this records its addresses, asks the leader to admit it, or handles another cluster.
@@ -457,19 +457,19 @@ class Handshake:
             return
         if not cluster:
             if hello.cluster:
-                self._admission.called(profile, turn.now.boot_us)
+                self._admission.on_member_join_request(profile, turn.now.boot_us)
             else:
                 self._admission.heard_newcomer(profile, hello.remembers, turn.now.boot_us)
             return
         if self._clones.classify(profile, hello.echo, turn.now.boot_us):
-            self._clones.met(profile, hello.echo, turn)
+            self._clones.on_join_request(profile, hello.echo, turn)
             return
         member = self._known.member(profile.node_id)
         theirs = self._claimed(hello)
         recovered = theirs == cluster and hello.generation > self._fencing.fence.generation
         if not recovered and (why := self._rejection_reason(hello, member)):
             if member is not None and self._known.is_replica and why == self._too_old(hello):
-                self._descriptions.heard(profile, 0, self._leadership.protocol, turn)
+                self._descriptions.record_contact(profile, 0, self._leadership.protocol, turn)
             return  # the request was rejected
         if recovered and self._merging.is_rollback(hello.origin):
             self._merging.report_rollback(hello.origin, turn)
@@ -488,7 +488,7 @@ class Handshake:
     def _call_back(self, profile: Profile, turn: Turn) -> None:
         """Send a join request to the sender of one."""
         for host in hosts_of(profile):
-            self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
+            self.on_address_found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
 
     def _heard_outsider(self, hello: Hello, theirs: str, turn: Turn) -> None:
         """Handle the join request of a new agent, of another cluster (`theirs`), or of a former member."""
@@ -497,12 +497,12 @@ class Handshake:
                 messages.Admit(hello.profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn
             )
         elif theirs != self._known.cluster:
-            self._merging.met(Party(theirs, hello.unused, hello.size), turn)
+            self._merging.on_cluster_found(Party(theirs, hello.unused, hello.size), turn)
         elif self._rollback_check.is_lost_member(hello):
             self._rollback_check.on_lost_member(hello, turn)
             self._call_back(hello.profile, turn)  # its member list tells whether the cluster has other voters by now
         elif self._leadership.term is not None:  # a new agent may have taken its name
-            self._leadership.term.name_conflicts.requested(hello.profile, turn)
+            self._leadership.term.name_conflicts.on_join_request(hello.profile, turn)
 
     def _forward_admit(self, request: messages.Admit, turn: Turn) -> None:
         """Forward an admission request to the leader, or handle it directly if this agent is the leader."""
@@ -515,7 +515,7 @@ class Handshake:
 
     # Handling responses
 
-    def answered(self, event: JoinResponded, turn: Turn) -> None:
+    def on_join_response(self, event: JoinResponded, turn: Turn) -> None:
         message = event.message
         if isinstance(message, Welcome | Wait) and self._clones.is_ours(message.profile):
             message = refusal(self._settings.name)
@@ -529,19 +529,19 @@ class Handshake:
             case Welcome() as welcome:
                 if self._clones.classify(welcome.profile, "", turn.now.boot_us):
                     return  # a suspected copy: ignore its address; it is rejected when it sends its own join request
-                self._admission.answered(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
+                self._admission.on_join_response(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
                 self._handle_welcome(welcome, event.host, turn)
             case Wait() as wait:
                 if wait.nonce and wait.nonce != self._echo:
                     self._echo = wait.nonce
                     turn.at_once(SendJoinRequest(event.host, event.port, self._build_hello()))
                     return
-                self._admission.answered(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
+                self._admission.on_join_response(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
                 self._handle_wait(wait, turn)
                 if wait.why == BEING_ADMITTED and not self._known.cluster:
                     self._admission.being_admitted(event.host, event.port, turn.now.boot_us)
             case Refused() as no:
-                self._refused(no, turn)
+                self._on_join_refused(no, turn)
             case _:
                 return
 
@@ -556,7 +556,7 @@ class Handshake:
             if self._merging.is_rollback(welcome.origin):
                 self._merging.report_rollback(welcome.origin, turn)
                 return
-            if self._merging.outlived(welcome.generation, turn):
+            if self._merging.on_cluster_recovered(welcome.generation, turn):
                 return
         else:
             self._fencing.enter(welcome.cluster, welcome.generation, turn)
@@ -578,17 +578,17 @@ class Handshake:
 
     def _handle_wait(self, wait: Wait, turn: Turn) -> None:
         for gate in wait.gates[:GATES_MAX]:
-            self._admission.referred(gate, turn.now.boot_us, to_member=bool(wait.cluster) or wait.led)
+            self._admission.on_referral(gate, turn.now.boot_us, to_member=bool(wait.cluster) or wait.led)
         if self._known.cluster:
             self._merging.handle_wait(wait, turn)
         elif self._etcd is not None:
-            self._etcd.responded(wait, turn.now.boot_us)
+            self._etcd.on_join_response(wait, turn.now.boot_us)
         elif wait.cluster or wait.led:
             self._admission.formation.heard_of_cluster(turn.now.boot_us)
         else:
             self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
 
-    def _refused(self, no: Refused, turn: Turn) -> None:
+    def _on_join_refused(self, no: Refused, turn: Turn) -> None:
         cluster = self._known.cluster or self._fencing.cluster
         if no.is_copy:
             self.is_copy = True
@@ -601,15 +601,15 @@ class Handshake:
         elif no.cluster == cluster and self._merging.is_rollback(no.origin):
             self._merging.report_rollback(no.origin, turn)
         elif cluster and no.cluster == cluster and no.generation > self._fencing.fence.generation:
-            self._merging.outlived(no.generation, turn, expelled=True)
+            self._merging.on_cluster_recovered(no.generation, turn, expelled=True)
         elif no.expired and cluster and not self._hears_leader(turn.now):
-            self._merging.expired(turn)
+            self._merging.on_membership_expired(turn)
         else:
             self._admission.formation.heard_of_cluster(turn.now.boot_us)
             if self._etcd is not None:
-                self._etcd.refused(turn.now.boot_us)
+                self._etcd.on_join_refused(turn.now.boot_us)
             if no.why == REMOVED and not self._hears_leader(turn.now):
-                self._standalone.removed(turn)
+                self._standalone.on_machine_removed(turn)
             self._report_refusal(no, turn)
 
     def _report_refusal(self, no: Refused, turn: Turn) -> None:

@@ -61,7 +61,7 @@ class EtcdJoining:
         if self._due_boot_us <= turn.now.boot_us < self._suspected_until_boot_us.get(self._leader, 0):
             self.request(self._leader, self._gates, hello(), turn)
 
-    def responded(self, wait: Wait, now_boot_us: int) -> None:
+    def on_join_response(self, wait: Wait, now_boot_us: int) -> None:
         """Note whether a response comes from a cluster on the embedded log. A worker's response does not tell."""
         if wait.cluster and wait.profile.can_vote and wait.profile.ledger == "embedded":
             self._embedded_until_boot_us = now_boot_us + REFUSED_US
@@ -84,7 +84,7 @@ class EtcdJoining:
         """
         return not self.cluster and now_boot_us < self._embedded_until_boot_us
 
-    def refused(self, now_boot_us: int) -> None:
+    def on_join_refused(self, now_boot_us: int) -> None:
         self._refused_until_boot_us = now_boot_us + REFUSED_US
 
     def is_refused(self, now_boot_us: int) -> bool:

@@ -81,7 +81,7 @@ class Merging:
 
     # Another cluster with the same key
 
-    def met(self, theirs: Party, turn: Turn) -> None:
+    def on_cluster_found(self, theirs: Party, turn: Turn) -> None:
         """On the leader, handle the discovery of another cluster with the same key: dissolve this one, warn, or do
         nothing."""
         if not self._leadership.leading or self._state.dissolved:
@@ -109,7 +109,7 @@ class Merging:
             self._start_over("its cluster was dissolved while this agent was disconnected", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
             self._nearby_until_boot_us = turn.now.boot_us + NEARBY_US
-            self.met(Party(wait.cluster, wait.unused, wait.size), turn)
+            self.on_cluster_found(Party(wait.cluster, wait.unused, wait.size), turn)
             if wait.led:
                 self._switch_cluster(wait, turn)
 
@@ -156,18 +156,18 @@ class Merging:
 
     # Dissolution of this cluster
 
-    def applied(self, turn: Turn) -> None:
+    def on_entry_applied(self, turn: Turn) -> None:
         """After each applied entry, schedule this agent's exit if the cluster is dissolved. The leader leaves last."""
         if self._state.dissolved and not self._leave_boot_us:
             self._leave_boot_us = turn.now.boot_us + (DISSOLVE_GRACE_US if self._leadership.term is not None else 1)
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         if self._leave_boot_us and turn.now.boot_us >= self._leave_boot_us:
             self._start_over(f"its cluster was dissolved into {self._state.dissolved}", turn)
 
     # Expiry of this member
 
-    def expired(self, turn: Turn) -> None:
+    def on_membership_expired(self, turn: Turn) -> None:
         """Rejoin as a new node, after the cluster has removed this agent because of its `forget_after` setting."""
         self._start_over("it was offline for longer than its forget_after setting, and was removed", turn)
 
@@ -187,7 +187,7 @@ class Merging:
             self._reported_origins.add(origin)
             turn.at_once(Alarm("recovery_refused", NOT_FOLLOWED))
 
-    def outlived(self, generation: int, turn: Turn, *, expelled: bool = False) -> bool:
+    def on_cluster_recovered(self, generation: int, turn: Turn, *, expelled: bool = False) -> bool:
         """Handle the news that the cluster was recovered without this agent. Returns True if it must rejoin as a new
         node.
 

@@ -103,7 +103,7 @@ class WriteRequests:
             turn.after_writes(Respond(call.call_id, refused))
             return
         for entry in wanted:
-            self._proposals.proposed(entry)
+            self._proposals.on_entry_proposed(entry)
         self._in_log[index] = call
 
     def _may_repeat(self, command: commands.Command) -> bool:
@@ -137,7 +137,7 @@ class WriteRequests:
         for call in again:
             self.propose(call, turn)
 
-    def applied(self, index: int, outcome: object, turn: Turn) -> None:
+    def on_entry_applied(self, index: int, outcome: object, turn: Turn) -> None:
         """Respond to the request that waits for the entry at `index`, or retry it if the entry had no effect."""
         call = self._in_log.pop(index, None)
         if call is None:

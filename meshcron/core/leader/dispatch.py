@@ -183,11 +183,11 @@ class Dispatch:
         self._unsent = deque(execution.id for execution in sorted(ordered, key=_urgency))
         for _, id_ in self._state.late_order:
             self._keep_kill(self._state.late[id_].lost)
-        self.woke(turn)
+        self.on_timer(turn)
 
     # Committed changes
 
-    def opened(self, executions: list[Execution], turn: Turn) -> None:
+    def on_executions_opened(self, executions: list[Execution], turn: Turn) -> None:
         """Send the run requests for executions that were just committed to the log.
 
         Requests for several agents are broadcast on the topic of the job's tag. They are resent directly to each agent
@@ -221,7 +221,7 @@ class Dispatch:
         self._send_stops(at_once, turn)
         self._unsent.extend(execution.id for execution in executions[SLICE:])
 
-    def closed(self, executions: list[Execution]) -> None:
+    def on_executions_closed(self, executions: list[Execution]) -> None:
         """Stop tracking the run and stop requests of executions that have finished."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
@@ -337,7 +337,7 @@ class Dispatch:
 
     # Responses
 
-    def run_ack(self, sender: str, message: RunAck, turn: Turn) -> list[ResultItem]:
+    def on_run_ack(self, sender: str, message: RunAck, turn: Turn) -> list[ResultItem]:
         """Handle an agent's acknowledgements of run requests. Returns a result for each that will never get one."""
         decided: list[ResultItem] = []
         need_spec: list[Execution] = []
@@ -362,7 +362,7 @@ class Dispatch:
         self._send_orders(need_spec, turn, with_specs=True)
         return decided
 
-    def stop_ack(self, sender: str, message: StopAck) -> list[ResultItem]:
+    def on_stop_ack(self, sender: str, message: StopAck) -> list[ResultItem]:
         """Handle an agent's acknowledgements of stop requests.
 
         Returns a `skipped` result for each execution that never started. If an execution did start, the agent reports
@@ -399,7 +399,7 @@ class Dispatch:
 
     # Executions on unreachable agents
 
-    def lost(self, turn: Turn) -> list[ResultItem]:
+    def sweep_lost(self, turn: Turn) -> list[ResultItem]:
         """Return the results of the executions that the leader gives up, and repeat the orders that are overdue."""
         self._unsent += self._losses.to_repeat(
             turn.now, lambda execution: (execution.id, bool(execution.stop)) not in self._pending
@@ -469,14 +469,14 @@ class Dispatch:
         is_unreported = reason_of(lost.reason) in (Reason.AGENT_SILENT, Reason.CLUSTER_RECOVERED)
         return is_unreported and not lost.started_wall_us
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         """Send the next batch of run and stop requests: first unsent ones, then those due for a retry with backoff."""
-        some = self._first_time(turn)
-        some += self._once_more(turn, SLICE - len(some))
+        some = self._take_unsent(turn)
+        some += self._take_due_resends(turn, SLICE - len(some))
         self._send_orders([execution for execution in some if not execution.stop], turn, with_specs=False)
         self._send_stops([execution for execution in some if execution.stop], turn)
 
-    def _first_time(self, turn: Turn) -> list[Execution]:
+    def _take_unsent(self, turn: Turn) -> list[Execution]:
         found: list[Execution] = []
         while self._unsent and len(found) < SLICE:
             execution = self._state.open.get(self._unsent.popleft())
@@ -486,7 +486,7 @@ class Dispatch:
             found.append(execution)
         return found
 
-    def _once_more(self, turn: Turn, at_most: int) -> list[Execution]:
+    def _take_due_resends(self, turn: Turn, at_most: int) -> list[Execution]:
         found: list[Execution] = []
         while self._resend and self._resend[0][0] <= turn.now.boot_us and len(found) < at_most:
             repetition = heapq.heappop(self._resend)

@@ -193,12 +193,12 @@ class LeaderTerm:
             wakeups.append(notice)
         return min(wakeups)
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         if not self.ready:
             self._watched_boot_us = max(self._watched_boot_us, turn.now.boot_us - WATCH_US // 2)
             return
-        self._dispatch.woke(turn)
-        self._member_changes.woke(turn)
+        self._dispatch.on_timer(turn)
+        self._member_changes.on_timer(turn)
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
             checked_us = turn.now.boot_us - self._watched_boot_us
             # The next check then shares its wake-up with a heartbeat.
@@ -327,12 +327,12 @@ class LeaderTerm:
 
     def _watch_silent(self, checked_us: int, turn: Turn) -> None:
         self._sleep_watch.watch(turn)
-        self._reports.lost(self._dispatch.lost(turn))
+        self._reports.add_lost(self._dispatch.sweep_lost(turn))
         self._dispatch.kill_lost(lambda node_id: self._has_new_heartbeat(node_id, checked_us, turn.now), turn)
 
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:
-            self.name_conflicts.requested(message.profile, turn)
+            self.name_conflicts.on_join_request(message.profile, turn)
             self.upgrades.admitting(message.profile)
             self._member_changes.admit(message, turn)
 
@@ -342,8 +342,8 @@ class LeaderTerm:
 
     # Results
 
-    def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
-        results = self._dispatch.run_ack(sender, message, turn)
+    def on_run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
+        results = self._dispatch.on_run_ack(sender, message, turn)
         self._reports.conclude(bounded(item, self._state.protocol) for item in results)
 
     def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
@@ -361,22 +361,22 @@ class LeaderTerm:
             self._list_candidates(turn)
             self._reboots.watch([candidate], turn)
 
-    def stop_ack(self, sender: str, message: StopAck) -> None:
-        self._reports.conclude(self._dispatch.stop_ack(sender, message))
+    def on_stop_ack(self, sender: str, message: StopAck) -> None:
+        self._reports.conclude(self._dispatch.on_stop_ack(sender, message))
 
-    def started(self, sender: str, message: StartedReport, turn: Turn) -> None:
-        self._reports.started(sender, message, turn)
+    def on_start_report(self, sender: str, message: StartedReport, turn: Turn) -> None:
+        self._reports.on_start_report(sender, message, turn)
 
     def result(self, sender: str, message: Result) -> None:
         """Queue an agent's execution results for the log. The agent retransmits them until they are acknowledged."""
         self._reports.result(sender, message)
 
-    def delivered(self, message: str, result: SendResult, now: Instant) -> None:
+    def on_delivery_result(self, message: str, result: SendResult, now: Instant) -> None:
         """Handle the result of an attempt to send a notification."""
-        self._notifier.delivered(message, result, now)
+        self._notifier.on_delivery_result(message, result, now)
 
     def containers_listed(self, node_id: str, listing: MachineContainers, now: Instant) -> None:
-        self._scheduler.waiting.containers.listed(node_id, listing, self._clock.cluster_us(now))
+        self._scheduler.waiting.containers.on_container_listing(node_id, listing, self._clock.cluster_us(now))
 
     def decide(self, turn: Turn) -> None:
         """Propose all log entries that are due: deferred requests, results, notifications and scheduled runs.
@@ -412,30 +412,30 @@ class LeaderTerm:
         index = self._ledger.propose(entry, turn)
         if uids:
             self._about[index] = uids
-            self._scheduler.proposed(uids, index)
+            self._scheduler.on_entry_proposed(uids, index)
 
     # Reacting to applied entries
 
-    def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
+    def on_entry_applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         entry = committed.entry
         if isinstance(entry, entries.MemberTags | entries.MemberPut | entries.MemberRemove | entries.ProtocolVersion):
             self._losses.members_changed()
-        self._dispatch.closed(applied.closed + applied.moved)
-        self._dispatch.opened(applied.opened, turn)
-        self._idle.closed(applied.closed, turn.now)
+        self._dispatch.on_executions_closed(applied.closed + applied.moved)
+        self._dispatch.on_executions_opened(applied.opened, turn)
+        self._idle.on_executions_closed(applied.closed, turn.now)
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)
         self._suspensions.on_entry_applied(entry, applied)
-        self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
-        self._scheduler.waiting.applied(entry, rows)
-        self._intents.quiet.applied(entry, applied)
-        self._overdue.applied(entry, applied)
+        self._scheduler.on_jobs_touched(applied.touched | self._about.pop(committed.index, set()))
+        self._scheduler.waiting.on_entry_applied(entry, rows)
+        self._intents.quiet.on_entry_applied(entry, applied)
+        self._overdue.on_entry_applied(entry, applied)
         self.holders.is_changed |= bool(applied.redefined)
         match entry:
             case entries.LocalRuns():
-                self.holders.applied(entry, turn)
+                self.holders.on_entry_applied(entry, turn)
             case entries.Intents():
-                self._intents.applied(entry.items)
+                self._intents.remove_proposed_load(entry.items)
             case entries.Results():
                 self._dispatch.results_applied(entry, turn)
             case entries.ClockStep():
@@ -443,23 +443,23 @@ class LeaderTerm:
                 self._clock.step(turn.now, entry.to_offset_us)
                 self._scheduler.clock_jumped(turn.now)
             case entries.MachineStates(clocks=()):
-                self._machine_watch.applied()
+                self._machine_watch.on_entry_applied()
             case entries.MachinesWake():
-                self._waker.applied(entry, turn)
+                self._waker.on_entry_applied(entry, turn)
             case entries.MachinesAsleep():
-                self._sleep_watch.applied()
+                self._sleep_watch.on_entry_applied()
                 self._update_candidates(turn)
             case entries.MemberTags():
-                self._member_tags.applied()
+                self._member_tags.on_entry_applied()
             case entries.MemberPut() | entries.MemberRemove() | entries.TagsAssigned():
                 self._update_candidates(turn)
                 self._choose_learners()
             case _:
                 pass
-        self._member_changes.applied(entry, applied, turn)
-        self._calls.applied(committed.index, applied.outcome, turn)
-        self._pruning.applied(entry, applied, turn)
-        self._notifier.applied(entry, turn, notified=applied.notified)
+        self._member_changes.on_entry_applied(entry, applied, turn)
+        self._calls.on_entry_applied(committed.index, applied.outcome, turn)
+        self._pruning.on_entry_applied(entry, applied, turn)
+        self._notifier.on_entry_applied(entry, turn, notified=applied.notified)
 
     def check(self) -> None:
         """Assert the invariants of the unacknowledged run and stop requests."""

@@ -95,7 +95,7 @@ class Leadership:
         ]
         return bool(self._state.cluster) and max(recorded) < self._settings.generation
 
-    def elected(self, clocks: Clocks, turn: Turn) -> None:
+    def on_election_won(self, clocks: Clocks, turn: Turn) -> None:
         """Start this agent's term after it has won an election: take over the cluster clock and propose the first
         entries."""
         self._ledger.lead(turn)
@@ -165,13 +165,13 @@ class Leadership:
         """On the leader, recompute the set of failed members. Returns True if the set changed."""
         return self.term is not None and self.term.detect_failures(turn)
 
-    def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
+    def on_entry_applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         """Pass an applied entry to the current LeaderTerm. If that is not ready yet, start it once the state is
         current."""
         if self.term is None:
             return
         if self.term.ready:
-            self.term.applied(committed, applied, rows, turn)
+            self.term.on_entry_applied(committed, applied, rows, turn)
         elif committed.index >= max(self._ledger.first_index, self.term.disabling_index) and self._is_current():
             if self._settings.traits.leader_admits_itself:  # this agent may have just admitted itself
                 self.enter_cluster(turn)

@@ -68,7 +68,7 @@ class MachineWatch:
             self._is_proposed = True
             self._ledger.propose(entry, turn)
 
-    def applied(self) -> None:
+    def on_entry_applied(self) -> None:
         self._is_proposed = False
 
     def _settled_us(self) -> int:

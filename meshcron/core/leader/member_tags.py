@@ -50,5 +50,5 @@ class TagRecorder:
                 size += bytes_
         return entries.MemberTags(tuple(items)) if items else None
 
-    def applied(self) -> None:
+    def on_entry_applied(self) -> None:
         self._is_proposed = False

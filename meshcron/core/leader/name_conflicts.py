@@ -23,7 +23,7 @@ class NameConflicts:
         self._known = known
         self._warned_boot_us: dict[tuple[str, str], int] = {}
 
-    def requested(self, profile: Profile, turn: Turn) -> None:
+    def on_join_request(self, profile: Profile, turn: Turn) -> None:
         """Check the name in the join request of an agent that may not be a member."""
         holder = next((member for member in self._known.roster() if member.name == profile.name), None)
         if holder is None or self._known.member(profile.node_id) or not self._known.is_heard(holder.node_id, turn.now):

@@ -173,7 +173,7 @@ class Notifier:
         track = queued.notice.event == "recovery" and self._state.tracks.get(self._state.uids.get(queued.notice.job, 0))
         return replace(queued, due_cluster_us=max(queued.due_cluster_us, track.held_us("failure"))) if track else queued
 
-    def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
+    def on_entry_applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
         """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the
         messages."""
         if notified:
@@ -204,7 +204,7 @@ class Notifier:
             self._sent[queue.head.message] = address
             turn.after_writes(Deliver(queue.message(), receiver))
 
-    def delivered(self, message: str, result: SendResult, now: Instant) -> None:
+    def on_delivery_result(self, message: str, result: SendResult, now: Instant) -> None:
         """Queue the result of a delivery attempt for the log."""
         address = self._sent.pop(message, None)
         if address is not None:

@@ -102,10 +102,10 @@ class Proposals:
         *before, last = self._entries_for(command, now, call)
         return [*before, replace(last, once=once) if once else last]
 
-    def proposed(self, entry: Entry) -> None:
+    def on_entry_proposed(self, entry: Entry) -> None:
         """Count the executions of a newly proposed entry toward the load of their machines."""
         if isinstance(entry, entries.Intents):
-            self._intents.decided(entry.items)
+            self._intents.add_proposed_load(entry.items)
 
     def _entries_for(self, command: commands.Command, now: Instant, call: str) -> list[Entry]:  # noqa: C901, PLR0912
         match command:

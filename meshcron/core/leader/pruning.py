@@ -51,7 +51,7 @@ class Pruning:
             if (state := self._state.jobs.get(uid)) and uid not in self._in_flight:
                 self._propose(state, turn)
 
-    def applied(self, entry: entries.Entry, applied: Applied, turn: Turn) -> None:
+    def on_entry_applied(self, entry: entries.Entry, applied: Applied, turn: Turn) -> None:
         if isinstance(entry, entries.Prune | entries.JobDelete):
             self._in_flight.discard(entry.uid)
         if not self._ledger.can_propose(turn.now.boot_us):

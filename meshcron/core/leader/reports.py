@@ -77,12 +77,12 @@ class Reports:
         if some := {item.execution_id: item for item in items}:
             self._results.setdefault(sender, {}).update(some)
 
-    def lost(self, items: Iterable[ResultItem]) -> None:
+    def add_lost(self, items: Iterable[ResultItem]) -> None:
         """Buffer `lost` results, except for executions whose real result is already buffered."""
         waiting = {execution_id for theirs in self._results.values() for execution_id in theirs}
         self.conclude(item for item in items if item.execution_id not in waiting)
 
-    def started(self, sender: str, message: StartedReport, turn: Turn) -> None:
+    def on_start_report(self, sender: str, message: StartedReport, turn: Turn) -> None:
         if not self._started:
             self._started_boot_us = turn.now.boot_us
         theirs = [

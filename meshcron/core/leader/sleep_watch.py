@@ -48,5 +48,5 @@ class SleepWatch:
             entry = entries.MachinesAsleep(cluster_us, tuple(heard[:MACHINES_MAX]), tuple(awake[:MACHINES_MAX]))
             self._ledger.propose(entry, turn)
 
-    def applied(self) -> None:
+    def on_entry_applied(self) -> None:
         self._is_proposed = False

@@ -142,7 +142,7 @@ class Suspensions:
         del self._guard.faults[uid]
         self._retry_boot_us.pop(uid, None)
         self._marked_overdue.discard(uid)
-        self._scheduler.touched({uid})
+        self._scheduler.on_jobs_touched({uid})
         self._overdue.check_again(uid)
 
     # The check of every second

@@ -168,7 +168,7 @@ class RaftState:
             self._unsynced.append((n, self.log.last_index, boot_us))
             self._touched = False
 
-    def persisted(self, n: int) -> None:
+    def on_write_persisted(self, n: int) -> None:
         while self._unsynced and self._unsynced[0][0] <= n:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
 

@@ -352,7 +352,7 @@ class Replication:
         # The Append need not wait for the leader's own write: the leader's copy counts only once it is durable.
         turn.at_once(Send(to, message))
 
-    def appended(self, sender: str, message: Appended, turn: Turn) -> None:
+    def on_append_response(self, sender: str, message: Appended, turn: Turn) -> None:
         raft, progress = self._raft, self._progress.get(sender)
         if raft.role != "leader" or progress is None:
             return
@@ -374,7 +374,7 @@ class Replication:
             reaches = progress.arrived or message.match_index >= raft.log.base_index
             if message.ok and reaches and message.match_index > progress.match_index:
                 progress.snapshot = progress.arrived = False
-                self._matched(progress, message.match_index, turn)
+                self._advance_match(progress, message.match_index, turn)
                 progress.next_index = message.match_index + 1
             elif progress.arrived and 0 <= message.last_index < raft.log.base_index:
                 # A follower reports a received snapshot even before it is durable, so this one restarted and lost it.
@@ -382,7 +382,7 @@ class Replication:
                 progress.snapshot = progress.arrived = message.sent_boot_us <= progress.arrived_beat_us
             return
         if message.ok:
-            self._matched(progress, min(message.match_index, raft.log.last_index), turn)
+            self._advance_match(progress, min(message.match_index, raft.log.last_index), turn)
             progress.next_index = max(progress.next_index, progress.match_index + 1)
             progress.in_flight = [last for last in progress.in_flight if last > progress.match_index]
             self.count_copies(turn.now.boot_us)
@@ -420,7 +420,7 @@ class Replication:
         return 2 * stalled >= len(voters)
 
     @staticmethod
-    def _matched(progress: Progress, index: int, turn: Turn) -> None:
+    def _advance_match(progress: Progress, index: int, turn: Turn) -> None:
         if index > progress.match_index:
             progress.match_index, progress.matched_boot_us = index, turn.now.boot_us
 
@@ -457,11 +457,11 @@ class Replication:
         if not matches:
             return
         index = matches[(len(matches) - 1) // 2]
-        index = self._with_second(index, now_boot_us)
+        index = self._await_second_copy(index, now_boot_us)
         if index > raft.commit_index and raft.log.term_at(index) == raft.term:
             raft.commit_index = index
 
-    def _with_second(self, index: int, now_boot_us: int) -> int:
+    def _await_second_copy(self, index: int, now_boot_us: int) -> int:
         """Return the index to commit: `index`, or a lower one while a sole voter waits for a learner to copy the
         entries."""
         learners = () if self._needs_others() else self._progress.items()

@@ -69,7 +69,7 @@ class Descriptions:
         known = self._known.get(node_id)
         return known is not None and known.is_refused
 
-    def heard(self, profile: Profile, run_us: int, cluster_protocol: int, turn: Turn) -> None:
+    def record_contact(self, profile: Profile, run_us: int, cluster_protocol: int, turn: Turn) -> None:
         """Record a heartbeat, or a join request that was refused for its version.
 
         `run_us` is the time since the previous heartbeat that counts toward the member's trial.

@@ -383,7 +383,7 @@ class KnownMembers:
         if profile.node_id != self._settings.node_id:
             self.places.learn(profile, at)
 
-    def moved(self, endpoint: Endpoint, addresses: tuple[str, ...]) -> None:
+    def on_address_changed(self, endpoint: Endpoint, addresses: tuple[str, ...]) -> None:
         self.endpoint = endpoint
         self.addresses = addresses[:ADDRESSES_MAX]
         self._moves += 1

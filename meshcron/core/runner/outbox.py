@@ -38,7 +38,7 @@ class Outbox:
     def put(self, item: ResultItem) -> None:
         self._waiting[item.execution_id] = item
 
-    def acknowledged(self, execution_id: str) -> None:
+    def acknowledge(self, execution_id: str) -> None:
         self._waiting.pop(execution_id, None)
         self._sent.pop(execution_id, None)
         self._last.discard(execution_id)

@@ -95,7 +95,7 @@ class Records:
         seen = self.seen.get(execution_id)
         if seen is None or seen.acknowledged:
             return False
-        self._outbox.acknowledged(execution_id)
+        self._outbox.acknowledge(execution_id)
         seen.acknowledged = True
         seen.result = None
         seen.order = None

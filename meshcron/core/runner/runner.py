@@ -76,7 +76,7 @@ class LocalRuns(Protocol):
     def holds(self) -> Container[int]: ...
     def excludes(self, uid: int) -> bool: ...
     def note_end(self, order: Order, item: ResultItem, turn: Turn) -> None: ...
-    def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool: ...
+    def on_execution_ended(self, order: Order, item: ResultItem, turn: Turn) -> bool: ...
 
 
 class Runner:
@@ -171,13 +171,13 @@ class Runner:
             wakeups.append(0)
         return min(wakeups) if wakeups else None
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         self.more = False
         self._fire(turn)
         self._pass_deadlines(turn)
         self._records.send(self.leader, turn)
         self._records.forget_old(turn)
-        self._specs.woke((seen.order.digest for seen in self._seen.values() if seen.order), turn)
+        self._specs.on_timer((seen.order.digest for seen in self._seen.values() if seen.order), turn)
 
     # Run requests
 
@@ -210,7 +210,7 @@ class Runner:
 
     def _accept(self, order: Order, given: dict[str, Spec], turn: Turn) -> Ack:
         seen = self._seen.get(order.execution_id)
-        if seen is not None and (seen.state != "accepted" or self._is_confirmed(order)):
+        if seen is not None and (seen.state != "accepted" or self._try_confirm(order)):
             self._queue.renew(seen, order, self._clock.cluster_us(turn.now))
             known = "reported" if seen.state == "ended" and seen.acknowledged else seen.state
             return Ack(execution_id=order.execution_id, state="known", known=known)
@@ -239,7 +239,7 @@ class Runner:
         if not self._specs[order.digest].limits.processes and not order.reboots:
             self.early.add(order)
 
-    def _is_confirmed(self, order: Order) -> bool:
+    def _try_confirm(self, order: Order) -> bool:
         """Whether the execution of an already accepted run request may start.
 
         A request that was accepted before the agent restarted must be confirmed first. If `order` repeats that request
@@ -383,7 +383,7 @@ class Runner:
         for change in event.changes if isinstance(event, ProcessesChanged) else (event,):
             match change:
                 case ProcessStarted():
-                    started += self._process_started(change, turn)
+                    started += self._on_process_started(change, turn)
                 case ProcessCancelled():
                     self._process_cancelled(change, turn)
                 case ProcessNotStarted():
@@ -400,7 +400,7 @@ class Runner:
             self._fire(turn)
         self._records.send(self.leader, turn)
 
-    def _process_started(self, event: ProcessStarted, turn: Turn) -> list[StartedItem]:
+    def _on_process_started(self, event: ProcessStarted, turn: Turn) -> list[StartedItem]:
         """Persist the pid, so that the agent finds the process after a restart. Returns the start report for the
         leader."""
         seen = self._seen.get(event.execution_id)
@@ -462,7 +462,7 @@ class Runner:
 
     def _process_not_started(self, event: ProcessNotStarted, turn: Turn) -> None:
         """Record the execution as failed, because its process could not be started."""
-        self._ended(
+        self._on_execution_ended(
             event.execution_id, ResultItem(execution_id=event.execution_id, kind="failed", reason=event.why), turn
         )
 
@@ -489,15 +489,15 @@ class Runner:
             # A file's time is too coarse for a short run that ended without an agent.
             ending=replace(event.ending, finished_wall_us=max(event.ending.finished_wall_us, seen.started_wall_us)),
         )
-        self._ended(event.execution_id, item, turn, got_term=event.got_term)
+        self._on_execution_ended(event.execution_id, item, turn, got_term=event.got_term)
 
     def _process_lost(self, event: ProcessLost, turn: Turn) -> None:
         """Record the execution as lost, because neither its process nor its exit status was found."""
-        self._ended(
+        self._on_execution_ended(
             event.execution_id, ResultItem(execution_id=event.execution_id, kind="lost", reason=event.why), turn
         )
 
-    def _ended(self, execution_id: str, item: ResultItem, turn: Turn, *, got_term: bool = False) -> None:
+    def _on_execution_ended(self, execution_id: str, item: ResultItem, turn: Turn, *, got_term: bool = False) -> None:
         seen = self._seen.get(execution_id)
         if seen is None or seen.state in DEAD or self._is_left_to_boot(seen):
             return
@@ -512,7 +512,7 @@ class Runner:
             self.local.note_end(seen.order, item, turn)
         if not seen.start_by_cluster_us and seen.order and self.local:
             seen.become("ended")
-            if self.local.finished(seen.order, item, turn):
+            if self.local.on_execution_ended(seen.order, item, turn):
                 self._records.forget(seen, turn)
                 return
         self._records.finish(seen, item, turn, is_held=seen.execution_id in self._reboots)

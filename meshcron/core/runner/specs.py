@@ -153,7 +153,7 @@ class Specs:
                 self._used.pop(digest, None)
             turn.write(Drop("specs", tuple(stale)), LogCut(0, erase=True))
 
-    def woke(self, needed: Iterable[str], turn: Turn) -> None:
+    def on_timer(self, needed: Iterable[str], turn: Turn) -> None:
         """Evict the Specs that have not been needed for SPEC_KEPT_US. The check runs once a minute.
 
         Unused Specs may hold the commands and environments of deleted jobs. `needed` yields the digests of the Specs

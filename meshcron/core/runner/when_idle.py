@@ -28,7 +28,7 @@ class WhenIdle:
         self._retry_boot_us = 0
         """The earliest time at which a failed command runs again. The leader may never have seen that it ran."""
 
-    def heard(self, message: Idle, turn: Turn) -> None:
+    def on_idle_message(self, message: Idle, turn: Turn) -> None:
         """Run the command, unless the message is outdated or a process runs here that the leader does not know of."""
         if not self.state or message.woken_us == self.state.done_us or self._runner.running:
             return
@@ -40,7 +40,7 @@ class WhenIdle:
             turn.write(StandaloneRow(KEY, str(message.woken_us)))
             turn.after_writes(RunWhenIdle())
 
-    def failed(self, turn: Turn) -> None:
+    def on_command_failed(self, turn: Turn) -> None:
         """Report that the command has yet to run, so that the leader tells this machine again when it is idle.
 
         A command that shuts the machine down may get TERM for that, which is no failure.

@@ -31,7 +31,7 @@ class LocalOrder:
         self._expected_wall_us = 0
         self._is_observed = False
 
-    def returned(self, wall_us: int) -> None:
+    def on_leader_returned(self, wall_us: int) -> None:
         """Note that the leader has found this machine, and is about to order the runs that have waited for it."""
         self._expected_wall_us = wall_us + ORDER_US
 
@@ -47,10 +47,10 @@ class LocalOrder:
             since_us = known[key][0] if key in known else self._runner.started_wall_us(order.execution_id) or wall_us
             self._runs[key] = since_us, INDEFINITE_US
 
-    def started(self, order: Order, wall_us: int) -> None:
+    def on_execution_started(self, order: Order, wall_us: int) -> None:
         self._runs[order.scheduled_wall_us, order.uid] = wall_us, INDEFINITE_US
 
-    def finished(self, order: Order, wall_us: int, *, has_failed: bool) -> None:
+    def on_execution_ended(self, order: Order, wall_us: int, *, has_failed: bool) -> None:
         """Keep a run for as long as the leader may continue with its retry, or with another late run."""
         key, hold = (order.scheduled_wall_us, order.uid), self._holds.get(order.uid)
         if key not in self._runs:

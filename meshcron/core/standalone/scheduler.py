@@ -244,7 +244,7 @@ class LocalScheduler:
         state.cursor_wall_us, state.next_wall_us = tick, self.rules.next_tick(state, tick)
         hold.save(turn)
         if is_catch_up:
-            self.order.started(order, turn.now.wall_us)
+            self.order.on_execution_started(order, turn.now.wall_us)
         self._runner.start_local(order, hold.spec, turn)
 
     # New definitions

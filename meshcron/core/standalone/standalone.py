@@ -70,7 +70,7 @@ class Standalone:
         """Drop the jobs that were stored under another node id, as in a data directory that was adopted."""
         self._drop([hold for hold in self.holds.values() if hold.mark.node_id != self._settings.node_id], turn)
         for hold in self.holds.values():
-            if hold.definition and not self._is_readable(hold.definition, turn):
+            if hold.definition and not self._check_readable(hold.definition, turn):
                 self._stop(hold, turn)
         self._erase_specs(turn)
         if self.holds:
@@ -79,7 +79,7 @@ class Standalone:
     def _ask_for_list(self) -> None:
         self.digest, self._unsaved = ~sum(hold.mark.digest for hold in self.holds.values()), None
 
-    def _is_readable(self, definition: Definition, turn: Turn) -> bool:
+    def _check_readable(self, definition: Definition, turn: Turn) -> bool:
         """Whether this machine can evaluate a job's schedule. It may lack the time zone, or have crashed on the job."""
         if self._crash_cause(definition):
             return False
@@ -166,7 +166,7 @@ class Standalone:
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, stopped=stopped)))
 
         # Update the listed jobs.
-        readable = {given.uid: given for given in message.definitions if self._is_readable(given, turn)}
+        readable = {given.uid: given for given in message.definitions if self._check_readable(given, turn)}
         missing = []
         for listed in message.listed:
             is_up_to_date = self._take(listed, readable.get(listed.uid), message.wall_us, turn)
@@ -177,7 +177,7 @@ class Standalone:
             self._ran = {}
             if self._wait_until_boot_us:  # ticks and reports have waited for this list
                 self._wait_until_boot_us = self._send_boot_us = 0
-                self._scheduler.order.returned(turn.now.wall_us)
+                self._scheduler.order.on_leader_returned(turn.now.wall_us)
         elif readable or not message.definitions:  # after only unreadable ones, asking again would bring the same
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(missing))))
         self._erase_specs(turn)
@@ -245,7 +245,7 @@ class Standalone:
             del self.holds[uid]
             self._send_boot_us = 0  # the list may arrive before the acknowledgement, which then ends no wait
 
-    def removed(self, turn: Turn) -> None:
+    def on_machine_removed(self, turn: Turn) -> None:
         """Stop all jobs, because a member says that this machine was removed. If it is wrong, the leader resends
         them."""
         for hold in [hold for hold in self.holds.values() if hold.definition]:
@@ -269,9 +269,9 @@ class Standalone:
 
     def note_end(self, order: Order, item: ResultItem, turn: Turn) -> None:
         """Note the end of any execution on this machine, because a catch-up may wait for it."""
-        self._scheduler.order.finished(order, turn.now.wall_us, has_failed=not item.success)
+        self._scheduler.order.on_execution_ended(order, turn.now.wall_us, has_failed=not item.success)
 
-    def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool:
+    def on_execution_ended(self, order: Order, item: ResultItem, turn: Turn) -> bool:
         """Take the result of an execution into the backlog. Returns False if it is not one that this machine holds."""
         hold = self.holds.get(order.uid)
         start = hold.mark.running.pop(order.execution_id, None) if hold else None
@@ -309,7 +309,7 @@ class Standalone:
             hold.sent_number = hold.mark.number
         turn.after_writes(Send(self._runner.leader, LocalReports(turn.now.wall_us, items)))
 
-    def acknowledged(self, message: ReportAck, turn: Turn) -> None:
+    def on_reports_acknowledged(self, message: ReportAck, turn: Turn) -> None:
         for uid, grant, number in message.items:
             hold, before = self.holds.get(uid), self.backlog.count
             if hold is not None and hold.mark.grant == grant:

@@ -255,7 +255,7 @@ class FakeCluster(FakeNotifications):
             if not is_retried:
                 context.finish(job, row, Origin.RECORD if row.status is Status.SKIPPED else Origin.RESULT)
             elif context.state.has_health:
-                context.health.retried(row)
+                context.health.keep_failed_attempt(row)
 
     def _update_health(self, name: str, update: Callable[[HealthRecords, JobState], None]) -> None:
         with log_entry(self, name) as (context, job):
@@ -630,7 +630,7 @@ class FakeCluster(FakeNotifications):
         open_ids = self._open_ids(view.uid)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
         self.index += 1
-        self._update_health(command.name, lambda records, job: records.deleted(job.uid))
+        self._update_health(command.name, lambda records, job: records.on_job_deleted(job.uid))
         return JobResponse(view=self.views.pop(command.name), open_executions=open_ids)
 
     def _stop(self, command: StopRun) -> StopResponse:
@@ -650,7 +650,7 @@ class FakeCluster(FakeNotifications):
             view, success_count=0, error_count=0, last_success_wall_us=0, last_error_wall_us=0, last_status=""
         )
         self.index += 1
-        self._update_health(name, HealthRecords.cleared)
+        self._update_health(name, HealthRecords.forget_results)
         return JobResponse(view=self.views[name])
 
     def _put_token(self, token: Token) -> Token:
@@ -686,7 +686,9 @@ class FakeCluster(FakeNotifications):
             open_runs=0,
         )
         self.views[job.name] = view
-        self._update_health(job.name, lambda records, state: records.edited(state, before.job if before else None))
+        self._update_health(
+            job.name, lambda records, state: records.on_job_edited(state, before.job if before else None)
+        )
         return view
 
     def _open_ids(self, uid: int) -> tuple[str, ...]:

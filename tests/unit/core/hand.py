@@ -80,7 +80,7 @@ class Hand:
         until = self.boot_us + int(seconds * SECOND_US)
         while (wish := self.runner.next_wakeup()) is not None and max(wish, self.boot_us) < until:
             self.boot_us = max(wish, self.boot_us) + 20
-            self.do(self.runner.woke)
+            self.do(self.runner.on_timer)
         self.boot_us = until
 
     def advance_to(self, n: float) -> None:

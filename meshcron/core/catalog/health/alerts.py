@@ -34,7 +34,7 @@ class OverdueAlerts:
 
     # The leader's findings
 
-    def overdue(self, job: JobState, item: entries.OverdueJob, *, is_held: bool) -> Health | None:
+    def mark_overdue(self, job: JobState, item: entries.OverdueJob, *, is_held: bool) -> Health | None:
         """Mark a job that has not succeeded in time. If a pause holds back one of its runs (`is_held`), counting starts
         again instead."""
         health = judged_record(self._state, job, item.node_id)
@@ -50,7 +50,7 @@ class OverdueAlerts:
         self._put(health)
         return None if is_explained else health
 
-    def hung(self, job: JobState, item: entries.HungRun) -> Health | None:
+    def mark_hung(self, job: JobState, item: entries.HungRun) -> Health | None:
         """Keep a job overdue until an execution ends. A job that is already reported gets no second alert."""
         health, execution = judged_record(self._state, job, item.node_id), self._state.open.get(item.execution_id)
         if health is None or health.hung_id in self._state.open or job.revision != item.revision:
@@ -65,7 +65,7 @@ class OverdueAlerts:
         self._put(health)
         return health
 
-    def reminder(self, job: JobState, item: entries.Reminder) -> Health | None:
+    def repeat_alert(self, job: JobState, item: entries.Reminder) -> Health | None:
         """Repeat an alert, unless it was acknowledged or repeated meanwhile."""
         health = self._state.health.get(job.uid, item.node_id)
         if health is None or not health.is_reported or health.alert_cluster_us != item.alert_cluster_us:
@@ -86,7 +86,7 @@ class OverdueAlerts:
 
     # Runs, since protocol 7
 
-    def started(self, job: JobState, execution: Execution) -> None:
+    def on_execution_started(self, job: JobState, execution: Execution) -> None:
         """End an acknowledgment that no run in the way has held."""
         for health in self._overdue_records(job, execution):
             others = (
@@ -95,7 +95,7 @@ class OverdueAlerts:
             if is_alert_acknowledged(job.job, health) and not any(others):
                 self._count_again(health, execution)
 
-    def ended(self, job: JobState, execution: Execution) -> None:
+    def on_execution_ended(self, job: JobState, execution: Execution) -> None:
         """End what an execution that had started has held: an acknowledgment, or the job's being overdue."""
         for health in self._overdue_records(job, execution):
             if is_alert_acknowledged(job.job, health) and self._was_in_the_way(job, health, execution):

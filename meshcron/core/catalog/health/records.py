@@ -51,7 +51,7 @@ class HealthRecords:
 
     # Outcomes
 
-    def ended(self, job: JobState, final: Execution, *, is_late: bool) -> bool:
+    def on_execution_ended(self, job: JobState, final: Execution, *, is_late: bool) -> bool:
         """Record a final outcome. Returns True if it ran where the job had a problem or was overdue.
 
         `is_late` is true for the real result of an execution that was recorded as lost.
@@ -59,7 +59,7 @@ class HealthRecords:
         if not job.job.listed:
             return False
         before = self._record_for(job, final.node_id, final.scheduled_wall_us)
-        health = self._without(job, before, final, is_late=is_late)
+        health = self._drop_corrected_loss(job, before, final, is_late=is_late)
         problem = outcomes.problem_from(final, self._now)
         if problem is None and final.status is Status.SKIPPED:
             self._put(outcomes.after_skip(job.job, health, final, self._now))
@@ -129,24 +129,26 @@ class HealthRecords:
             return replace(health, took_us=took_us)
         return outcomes.with_duration(health, max(0, took_us - self._health.run(final.id).slept_us), self._now)
 
-    def _without(self, job: JobState, health: Health, final: Execution, *, is_late: bool) -> Health:
+    def _drop_corrected_loss(self, job: JobState, health: Health, final: Execution, *, is_late: bool) -> Health:
         """Return the record without the loss that a late result corrects."""
         if not is_late:
             return health
         if health.node_id and (whole := self._health.get(job.uid)):
-            self._without(job, whole, final, is_late=True)
+            self._drop_corrected_loss(job, whole, final, is_late=True)
         health = replace(
             health, problems=tuple(problem for problem in health.problems if problem.execution_id != final.id)
         )
         self._put(health)
         return health
 
-    def repeated(self, job: JobState, lost: Execution) -> None:
+    def forget_loss(self, job: JobState, lost: Execution) -> None:
         """Forget the loss of an execution that turns out never to have started, and now waits for its machine."""
         if job.job.listed:
-            self._without(job, self._record_for(job, lost.node_id, lost.scheduled_wall_us), lost, is_late=True)
+            self._drop_corrected_loss(
+                job, self._record_for(job, lost.node_id, lost.scheduled_wall_us), lost, is_late=True
+            )
 
-    def unreported(self, job: JobState, about: Execution) -> None:
+    def mark_unreported(self, job: JobState, about: Execution) -> None:
         """Record that the machine of a standalone job has not reported a run within the start deadline."""
         health, due_us = self._record_for(job, about.node_id, about.scheduled_wall_us), about.scheduled_wall_us
         problem = Problem(
@@ -159,7 +161,7 @@ class HealthRecords:
         )
         self._put(outcomes.with_problem(health, problem, self._state.protocol))
 
-    def retried(self, failed: Execution) -> None:
+    def keep_failed_attempt(self, failed: Execution) -> None:
         """Keep a failed attempt, which becomes the result of its run if the retry is given up."""
         if problem_of(failed) == "failure" or not self._health.attempt_before(failed):  # a lost order hides no failure
             self._rows += self._health.put_attempt(replace(failed, env=None))
@@ -170,27 +172,27 @@ class HealthRecords:
             if not self._state.has_machines_left(run_id):
                 self._rows += self._health.drop_attempts(run_id)
 
-    def derived(self, job: JobState, node_id: str, problem: Problem) -> None:
+    def record_derived_problem(self, job: JobState, node_id: str, problem: Problem) -> None:
         """Record a problem from before the upgrade, unless the job has had another outcome there since."""
         health = self._record_for(job, node_id, job.cursor_wall_us + 1)
         if not health.result and not any(known.index for known in health.problems):
             self._put(outcomes.with_problem(health, problem, self._state.protocol))
 
-    def cleared(self, job: JobState) -> None:
+    def forget_results(self, job: JobState) -> None:
         """Forget the results of a job whose history and counters a user has deleted. It stays overdue."""
         for health in self._health.of(job.uid):
             self._put(replace(health, result="", problems=(), warning=None))
 
     # Scheduled times
 
-    def assigned(self, job: JobState, node_id: str, tick_wall_us: int) -> None:
+    def record_assignment(self, job: JobState, node_id: str, tick_wall_us: int) -> None:
         """Begin to judge a job on a machine when the machine gets its first run."""
         if job.job.listed and not self._health.get(job.uid, node_id):
             health = self._record_for(job, node_id, tick_wall_us)
             if health.node_id:
                 self._put(health)
 
-    def triggered(self, job: JobState, wall_us: int) -> None:
+    def record_child_trigger(self, job: JobState, wall_us: int) -> None:
         """Note a scheduled time of a child job."""
         for health in judged_records(self._state, job):
             self._put(outcomes.triggered(health, wall_us))
@@ -258,7 +260,7 @@ class HealthRecords:
     def _matches(self, job: JobState, member: Member) -> bool:
         return not job.job.tags or has_tags(job.job.tags, *machine_tags(self._state, member.number))
 
-    def edited(self, job: JobState, old: Job | None) -> None:
+    def on_job_edited(self, job: JobState, old: Job | None) -> None:
         """Follow a job that was just stored. `old` is its previous definition."""
         new, now = job.job, self._now
         if old is not None and (old.tags != new.tags or is_per_machine(old) != is_per_machine(new)):
@@ -339,7 +341,7 @@ class HealthRecords:
         if name or is_remembered:
             self._put(replace(whole_record(self._state, job), removed_holder=name))
 
-    def deleted(self, uid: int) -> None:
+    def on_job_deleted(self, uid: int) -> None:
         self._rows += self._health.drop_suspension(uid)
         for health in self._health.of(uid):
             self._rows += self._health.drop(health)

@@ -74,7 +74,7 @@ class Notifications:
         self._machines = MachineReports(context)
         self._streaks = Streaks(context, self._keep)
 
-    def applied(self, entry: entries.Entry) -> None:
+    def on_entry_applied(self, entry: entries.Entry) -> None:
         """Queue the notifications that result from an entry that was just applied."""
         if isinstance(entry, entries.ResourcePut | entries.ResourceDelete):
             self._receiver_changed(entry)
@@ -86,7 +86,7 @@ class Notifications:
             for subscription, notice in self._machines.clock_stepped(entry):
                 self._add(subscription, notice, entry.cluster_us)
         if isinstance(entry, entries.JobPut):
-            self._streaks.edited(entry)
+            self._streaks.on_job_edited(entry)
         may_pause = any(ended.job.job.pause_after for ended in self._context.ended)
         if self._state.receivers or self._state.run_results.runs or may_pause:
             now_us = self._now_us(entry)
@@ -96,7 +96,7 @@ class Notifications:
                 results = self._runs.with_health(results)
             # Failures first: a run on several machines has not succeeded if it failed on any of them.
             for ended in sorted(self._context.ended, key=lambda ended: ended.final.status is Status.SUCCESS):
-                self._ended(ended, results.get(ended.final.run_id), now_us)
+                self._on_execution_ended(ended, results.get(ended.final.run_id), now_us)
             for result in results.values():
                 self._run_ended(result, now_us)
         for ended in self._context.failed_backfills:
@@ -183,7 +183,7 @@ class Notifications:
 
     # Individual executions
 
-    def _ended(self, ended: Ended, result: Result | None, now_us: int) -> None:
+    def _on_execution_ended(self, ended: Ended, result: Result | None, now_us: int) -> None:
         """Queue the notifications for one finished execution. `result` is the result of the whole run across its
         machines, or None if this execution did not determine it."""
         subscriptions = list(subscriptions_of(self._state.receivers, ended.job.job))
@@ -353,7 +353,7 @@ class Notifications:
 
     # Unfinished runs
 
-    def overdue(self, entry: entries.Overdue) -> object:
+    def notify_overdue(self, entry: entries.Overdue) -> object:
         """Queue notifications about runs that are late to start or running unusually long, once per run."""
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
@@ -412,7 +412,7 @@ class Notifications:
             if "missed" in subscription.on and "recovery" in subscription.on:
                 self._add(subscription, notice, self._context.now.cluster_us)
 
-    def summary_due(self, entry: entries.SummaryDue) -> object:
+    def queue_summary(self, entry: entries.SummaryDue) -> object:
         """Queue the daily summary of a receiver, and reset its counters."""
         receiver = self._state.receivers.get(entry.receiver)
         if receiver is not None:
@@ -434,7 +434,7 @@ class Notifications:
                 names |= {holder.name for holder in state.holders.of(uid) if holder.is_silent}
         return tuple(sorted(names))[:NAMES_MAX]
 
-    def machine_states(self, entry: entries.MachineStates) -> object:
+    def notify_machine_states(self, entry: entries.MachineStates) -> object:
         """Queue the notifications about machines that went offline or came back."""
         for subscription, notice in self._machines.apply(entry):
             self._add(subscription, notice, entry.cluster_us)

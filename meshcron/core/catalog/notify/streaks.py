@@ -31,7 +31,7 @@ class Streaks:
         self._state = context.state
         self._keep = keep
 
-    def edited(self, entry: entries.JobPut) -> None:
+    def on_job_edited(self, entry: entries.JobPut) -> None:
         """Reset the count of a job that was paused by a user, or no longer has `pause_after`."""
         state = self._state.named(entry.job.name)
         if state and (not state.job.pause_after or state.job.paused_until > entry.wall_us):
@@ -51,12 +51,12 @@ class Streaks:
             if ended.final.status is Status.SUCCESS:
                 self._store(ended.job, ())
             elif ended.job.uid in self._state.jobs and ended.job.job.paused_until < INDEFINITE_US:
-                self._failed(ended.job, ended.final.run_id)
+                self._count_failure(ended.job, ended.final.run_id)
         for ended in self._context.ended:
             if is_shutdown(ended.final) and not self._state.health.has_problem(ended.job.uid, ended.job.job):
                 self._keep(replace(self._track(ended.job), streak=(), failures=0))
 
-    def _failed(self, state: JobState, run_id: str) -> None:
+    def _count_failure(self, state: JobState, run_id: str) -> None:
         streak = tuple(dict.fromkeys((*self._track(state).streak, run_id)))
         if len(streak) >= state.job.pause_after:
             revise(self._context, state, paused_by_failures(state.job, len(streak)))

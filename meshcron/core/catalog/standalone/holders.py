@@ -59,7 +59,7 @@ class Holders:
         self._context = context
         self._state = context.state
 
-    def applied(self, entry: entries.Entry) -> None:
+    def on_entry_applied(self, entry: entries.Entry) -> None:
         """Follow an entry that was just applied, whatever it has changed."""
         state, applied = self._state, self._context.applied
         if isinstance(entry, entries.JobPut | entries.JobDelete | entries.JobSuspended):
@@ -183,7 +183,7 @@ class Holders:
 
     def record(self, holder: Holder, first: int, last: int, count: int, status: Status, reason: str) -> Execution:
         """Store one record for a range of ticks on a holder's machine."""
-        index = self._context.execution_number()
+        index = self._context.allocate_number()
         record = self.range_of(holder, index, first, last, count, status, reason)
         job = self._state.jobs[holder.uid]
         job.recorded += 1
@@ -217,9 +217,9 @@ class Holders:
 
     # What they have reported
 
-    def ticks(self, entry: entries.LocalTicks) -> object:
+    def apply_ticks(self, entry: entries.LocalTicks) -> object:
         """Move the cursors of standalone jobs, and note which holders have not reported those ticks yet."""
-        self._context.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
+        self._context.record_clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         for item in entry.items:
             job = self._state.jobs.get(item.uid)
             seen = item.revision, item.epoch, item.first_wall_us
@@ -246,7 +246,7 @@ class Holders:
         of_tags = (part for part in parts if part.selects(*machine_tags(self._state, holder.member)))
         return any(part and part.covers(tick.last_wall_us) for part in (holder.paused, *of_tags))
 
-    def silent(self, entry: entries.HoldersSilent) -> object:
+    def mark_silent(self, entry: entries.HoldersSilent) -> object:
         """Notify once that a holder has not reported a tick. Its next report tells what has happened."""
         for uid, member in entry.items:
             job, holder = self._state.jobs.get(uid), self._state.holders.get(uid, member)
@@ -261,7 +261,7 @@ class Holders:
                     why = f", which waits until {leaving} has stopped the job"
                 about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
                 if self._state.has_health:
-                    self._context.health.unreported(job, about)
+                    self._context.health.mark_unreported(job, about)
                 self._notifications.silent(job, about, entry.cluster_us)
         return None
 

@@ -94,7 +94,7 @@ class LocalRuns:
                 id=id_,
                 uid=job.uid,
                 run_id=run_id,
-                index=self._context.execution_number(),
+                index=self._context.allocate_number(),
                 revision=report.revision if is_stored else job.revision,
                 attempt=1,
                 trigger="catch_up" if report.is_catch_up else "schedule",
@@ -109,7 +109,7 @@ class LocalRuns:
             )
             self._state.add_open(execution)
             self._context.rows.append(ExecutionRow(execution))
-            self._context.health.alerts.started(job, execution)
+            self._context.health.alerts.on_execution_started(job, execution)
         if report.result is not None:
             self._outcomes.results(entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old)
 

@@ -166,7 +166,7 @@ class WaitingStore:
             id=execution_id(self._state.cluster, run_id, member.node_id, item.attempt),
             uid=item.uid,
             run_id=run_id,
-            index=self._context.number_after(before),
+            index=self._context.allocate_number_after(before),
             revision=item.revision,
             attempt=item.attempt,
             trigger=trigger,
@@ -225,7 +225,7 @@ class WaitingStore:
     def store(self, run: WaitingRun) -> None:
         """Store a waiting run, and its record if it has a reason."""
         if run.reason and not run.index:
-            run = replace(run, index=self._context.execution_number())
+            run = replace(run, index=self._context.allocate_number())
         self._context.add_pending(run)
         if run.reason:
             self._context.rows.append(ExecutionRow(waiting_execution(self._state, run)))
@@ -352,7 +352,7 @@ class WaitingStore:
         """A drain is progress in a rollout, so the other machines do not give up."""
         self._children.rollout_step_began(replace(waiting_execution(self._state, run), due_cluster_us=cluster_us))
 
-    def decided(self, state: JobState, item: Intent, run: WaitingRun) -> None:
+    def apply_decision(self, state: JobState, item: Intent, run: WaitingRun) -> None:
         """Order the check or the command of a waiting execution, or skip it."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:
@@ -471,7 +471,7 @@ class WaitingStore:
         return replace(
             final,
             id=self._context.next_id(final.run_id, final.node_id, attempt, final.id),
-            index=self._context.execution_number(),
+            index=self._context.allocate_number(),
             attempt=attempt,
             trigger="catch_up" if final.trigger == "schedule" else final.trigger,
         )

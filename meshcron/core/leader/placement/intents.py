@@ -87,7 +87,7 @@ class IntentBuilder:
             self._neighbors = Neighbors(self.candidates)
         return self._neighbors
 
-    def decided(self, intents: Iterable[Intent]) -> None:
+    def add_proposed_load(self, intents: Iterable[Intent]) -> None:
         """Add newly proposed runs (`intents`) to the load of the machines that will run them.
 
         The state includes a run only once its log entry is applied. Without this count, jobs that are due at the same
@@ -95,8 +95,8 @@ class IntentBuilder:
         """
         self._decided.update(number for intent in intents for number in intent.targets)
 
-    def applied(self, intents: Iterable[Intent]) -> None:
-        """Undo `decided` for runs whose log entry was applied. The state now includes them in their machines' load."""
+    def remove_proposed_load(self, intents: Iterable[Intent]) -> None:
+        """Undo `add_proposed_load` for runs whose log entry was applied. The state now counts them in the load."""
         self._decided.subtract(number for intent in intents for number in intent.targets)
         self._decided = +self._decided  # drop zero counts, since member numbers are never reused
 

@@ -85,7 +85,7 @@ class QuietTimes:
     # Changes
 
     def lead(self) -> None:
-        """Reset at the start of a term, and have `stops` recheck all executions that have not started yet.
+        """Reset at the start of a term, and have `take_stops` recheck all executions that have not started yet.
 
         The previous leader may have sent runs to the agents that are now suppressed.
         """
@@ -93,7 +93,7 @@ class QuietTimes:
         self._records.clear()
         self._ended = None
 
-    def applied(self, entry: entries.Entry, applied: Applied) -> None:
+    def on_entry_applied(self, entry: entries.Entry, applied: Applied) -> None:
         """After an entry is applied, note the jobs whose pauses, blackouts or calendars it may have changed.
 
         Also remember each job's latest record of skipped runs, for `joins`.
@@ -119,7 +119,7 @@ class QuietTimes:
             case _:
                 pass
 
-    def stops(self, candidates: Iterable[Candidate], offset_us: int, guard: JobGuard) -> list[entries.StopEntry]:
+    def take_stops(self, candidates: Iterable[Candidate], offset_us: int, guard: JobGuard) -> list[entries.StopEntry]:
         """Return the entries that cancel executions which were sent to agents in advance, but are now suppressed.
 
         `offset_us` is wall time minus cluster time.

@@ -84,7 +84,7 @@ class OverdueWatch:
         """Queue a job that has left the queue while it was suspended."""
         self._changed.add(uid)
 
-    def applied(self, entry: entries.Entry, applied: Applied) -> None:
+    def on_entry_applied(self, entry: entries.Entry, applied: Applied) -> None:
         self._changed |= applied.touched
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "calendar":
             self._changed.update(uid for uid, job in self._state.jobs.items() if entry.resource.name in job.job.skip)
@@ -129,7 +129,7 @@ class OverdueWatch:
         self._changed = self._changed or set()  # an emptied set keeps its size, and `pop` would search all of it
         if cluster_us < self._led_cluster_us + HEARING_US:
             return None
-        if not (found := self._findings(now)):
+        if not (found := self._check_due_jobs(now)):
             return None
         return entries.JobsOverdue(
             cluster_us,
@@ -142,7 +142,7 @@ class OverdueWatch:
         for health in judged_records(self._state, job):
             self._queue(job.uid, min(self._earliest(job, health), self._hung_runs.earliest(job, health, wall_us)))
 
-    def _findings(self, now: Instant) -> list[Finding]:
+    def _check_due_jobs(self, now: Instant) -> list[Finding]:
         """Check the jobs whose time has come, as far as one check may."""
         found: list[Finding] = []
         wall_us, self._searches = self._clock.wall_us(now), 0

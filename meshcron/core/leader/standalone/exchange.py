@@ -79,7 +79,7 @@ class Exchange:
                 left -= len(self._state.holders.by_member.get(number, ()))
                 self._compare(member, turn, at_once=at_once)
 
-    def heard(self, node_id: str, turn: Turn) -> None:
+    def on_heartbeat(self, node_id: str, turn: Turn) -> None:
         """Check the digest in a heartbeat that has just arrived."""
         known = self._shared.known.member(node_id)
         if known and (member := self._state.members.get(known.number)):
@@ -97,7 +97,7 @@ class Exchange:
         holders = (self._state.holders.get(listing.uid, member.number) for listing in listed if listing.uid in wanted)
         found = (self._definitions.definition(holder) for holder in holders if holder and holder.stage == "active")
         room = MESSAGE_ITEMS_BYTES - json_bytes(listed)
-        fitting = (definition for definition in found if self._fits(definition, turn))
+        fitting = (definition for definition in found if self._check_size(definition, turn))
         some = tuple(next(chunked(fitting, json_bytes, room, DEFINITIONS_PER_MESSAGE), ()))
         if wanted and not some:
             return
@@ -115,7 +115,7 @@ class Exchange:
         )
         turn.at_once(Send(member.node_id, message))
 
-    def _fits(self, definition: Definition, turn: Turn) -> bool:
+    def _check_size(self, definition: Definition, turn: Turn) -> bool:
         if json_bytes(definition) <= DEFINITION_BYTES_MAX:
             self._oversized.discard(definition.uid)
             return True
@@ -173,7 +173,7 @@ class Exchange:
         holder = self._state.holders.get(some.uid, member.number)
         return holder if holder and holder.grant == some.grant else None
 
-    def applied(self, entry: entries.LocalRuns, turn: Turn) -> None:
+    def on_entry_applied(self, entry: entries.LocalRuns, turn: Turn) -> None:
         self._proposed.discard(entry.sender)
         self._acknowledge(entry.sender, entry.items, turn)
 

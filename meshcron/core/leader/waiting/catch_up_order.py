@@ -98,17 +98,17 @@ class CatchUpOrder:
                 self._enter(run.subject_id, run)
             elif run.trigger == "retry" and not run.is_checking:
                 id_ = run.subject_id if run.has_machine else run.key
-                self._retried(id_, run, min(run.due_cluster_us, state.clock.cluster_us))
+                self._enter_retry(id_, run, min(run.due_cluster_us, state.clock.cluster_us))
         for execution in state.open.values():
             if execution.trigger == "retry":
-                self._retried(execution.id, execution, execution.due_cluster_us)
+                self._enter_retry(execution.id, execution, execution.due_cluster_us)
             elif execution.trigger in CATCH_UP_TRIGGERS and execution.node_id:  # one that was on time has no effect
                 self._enter(execution.id, execution)
                 self._note(execution)
 
     # Entering and leaving
 
-    def applied(self, rows: Iterable[Row]) -> None:
+    def on_entry_applied(self, rows: Iterable[Row]) -> None:
         left: list[LineEntry | None] = []
         ordered_us: dict[str, int] = {}
         for row in rows:
@@ -119,7 +119,7 @@ class CatchUpOrder:
                 left.append(self._remove(row.execution.id))  # it may have moved to another machine
                 self._note(row.execution)
             elif isinstance(row, PendingRow) and row.kind == "retry":
-                self._retried(row.key, row, ordered_us.get(row.run_id, 0))
+                self._enter_retry(row.key, row, ordered_us.get(row.run_id, 0))
             elif self._places and isinstance(row, Drop) and row.table in ("executions", "owed"):
                 left += (self._remove(str(key)) for key in row.keys)
         for place in left:
@@ -144,7 +144,7 @@ class CatchUpOrder:
                 place.has_started = True
             self._begin(place, execution.due_cluster_us)
 
-    def _retried(self, id_: str, retry: WaitingRun | Execution | PendingRow, ordered_us: int) -> None:
+    def _enter_retry(self, id_: str, retry: WaitingRun | Execution | PendingRow, ordered_us: int) -> None:
         if not is_manual_run(retry.run_id):
             place = self._enter(id_, retry)
             place.has_started = True
@@ -238,7 +238,7 @@ class CatchUpOrder:
     def _earlier(self, run: WaitingRun) -> Iterator[LineEntry]:
         return takewhile(lambda place: place.rank[0] < run.scheduled_wall_us, self._lines[run.node_id])
 
-    def until_us(self, run: WaitingRun) -> int:
+    def hold_until_us(self, run: WaitingRun) -> int:
         """Return the time until which a queued run waits for the earlier ones, unless they finish first."""
         until_us = 0
         for place in self._earlier(run):
@@ -255,7 +255,7 @@ class CatchUpOrder:
         """Whether a queued run waits for more than the checks of earlier runs."""
         return any(place.has_started and place.counts_from_us >= run.due_cluster_us for place in self._earlier(run))
 
-    def calls_earlier(self, run: WaitingRun) -> bool:
+    def call_earlier(self, run: WaitingRun) -> bool:
         """Have the earlier runs looked at that were last held before a queued run became ready, because they may have
         waited for the same thing. Returns whether there are any."""
         own = self._places[run.subject_id]

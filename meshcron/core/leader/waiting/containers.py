@@ -58,7 +58,7 @@ class ContainerSearch:
             return ""
         return f"starting on {listing.machine}, not healthy yet"
 
-    def startup_limit_us(self, run: WaitingRun, now_us: int) -> int:
+    def track_startup(self, run: WaitingRun, now_us: int) -> int:
         """Note that a run's container is starting, and return the cluster time at which the run stops waiting for that.
 
         A container in a restart loop is always new, so each run has its own limit. After a long outage it begins again.
@@ -107,7 +107,7 @@ class ContainerSearch:
         unsent, self._unsent = self._unsent, []
         return unsent
 
-    def listed(self, node_id: str, listing: MachineContainers, cluster_us: int) -> None:
+    def on_container_listing(self, node_id: str, listing: MachineContainers, cluster_us: int) -> None:
         self._listings[node_id], self._listed_us[node_id] = listing, cluster_us
         asked = self._pending.pop(node_id, {})
         unserved = self._unserved.pop(node_id, [])

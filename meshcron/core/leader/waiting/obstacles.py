@@ -207,7 +207,7 @@ class Obstacles:
         search, now_us = self.machines.containers, self._now_us
         if not (why := search.why_not_ready(job.container, holder)) or run.has_passed(holder.node_id, now_us):
             return None
-        limit_us = min(search.startup_limit_us(run, now_us), self.deadline_us(job, run) - START_MARGIN_US)
+        limit_us = min(search.track_startup(run, now_us), self.deadline_us(job, run) - START_MARGIN_US)
         if now_us >= limit_us:
             return None
         if not (poll_us := search.poll(run, holder, now_us)):
@@ -278,10 +278,10 @@ class Obstacles:
         is_exempt = machine.node_id != run.node_id or run.draining_us or run.run_id in self._state.locks.runs
         last_us = run.due_cluster_us + run.excused_at(now_us) + turn_limit_us(job.start_deadline_us)
         if is_late and not is_exempt and now_us < last_us and order.queue(run, now_us):
-            if (until_us := min(last_us, order.until_us(run))) > now_us:
+            if (until_us := min(last_us, order.hold_until_us(run))) > now_us:
                 is_checking = run.reason.startswith(WAITING_FOR_CHECK) and not order.follows_command(run)
                 return Obstacle(run.reason if is_checking else WAITING_FOR_EARLIER, until_us)
-            if self._missed_wall_us(now) < run.scheduled_wall_us or order.calls_earlier(run):
+            if self._missed_wall_us(now) < run.scheduled_wall_us or order.call_earlier(run):
                 return Obstacle(run.reason, now_us + POLL_US // 20)
             if order.awaits_report(run, machine.number, now_us):
                 return Obstacle(run.reason, now_us + POLL_US // 4)

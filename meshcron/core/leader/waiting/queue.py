@@ -34,7 +34,7 @@ class WaitingRuns:
         """True if the last review found no waiting run, and has released all reservations."""
         self._requeue(key for key, run in state.waiting.items() if not run.awaits_agent)
 
-    def applied(self, entry: entries.Entry, rows: list[Row]) -> None:
+    def on_entry_applied(self, entry: entries.Entry, rows: list[Row]) -> None:
         """Update the queue with an applied entry: new and finished runs, edits of their jobs, and pauses."""
         for row in rows:
             if isinstance(row, PendingRow):
@@ -45,11 +45,11 @@ class WaitingRuns:
                     self._obstacles.forget(key)
             elif isinstance(row, JobRow) and row.current:
                 self._requeue(self._state.pending.get(row.uid, ()))
-        self._obstacles.order.applied(rows)
+        self._obstacles.order.on_entry_applied(rows)
         if isinstance(entry, entries.Pause | entries.ProtocolVersion):
             self._requeue(self._state.waiting)
 
-    def touched(self, uid: int) -> None:
+    def on_job_touched(self, uid: int) -> None:
         """Look again at the runs that wait for a change to a job. Call after applying an entry about the job."""
         self._requeue(self._reviews.release(uid))
 

@@ -60,7 +60,7 @@ class Rollouts:
         queue = self._queues.get(uid)
         return self._state.waiting[min(queue, key=queue.__getitem__)] if queue else None
 
-    def ordered(self, state: JobState, node_id: str) -> None:
+    def mark_reboot_ordered(self, state: JobState, node_id: str) -> None:
         """Note that the leader is about to order a reboot."""
         self._ordered[node_id] = state.uid
 

@@ -42,7 +42,7 @@ class IdleWatch:
         self._used_boot_us: dict[int, int] = {}
         """The machines that have yet to run their command, by member number, and when each was last in use."""
 
-    def closed(self, executions: Iterable[Execution], now: Instant) -> None:
+    def on_executions_closed(self, executions: Iterable[Execution], now: Instant) -> None:
         """Note the runs that have ended. A short one starts and ends between two calls of `watch`."""
         for execution in executions if self._used_boot_us else ():
             if execution.started_wall_us and not execution.is_check:

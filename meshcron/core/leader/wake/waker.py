@@ -85,13 +85,13 @@ class Waker:
         demands = Demands(self._state, self._clock, self._ring, self._intents, now).find(self._guard)
         excused = rebooting(self._state) if demands else set()
         due = (
-            self._item(candidate, run_ids, now)
+            self._plan_next_step(candidate, run_ids, now)
             for candidate, run_ids in demands.values()
             if candidate.node_id not in excused
         )
         return tuple(filter(None, due))[:MACHINES_MAX]
 
-    def _item(self, target: Candidate, run_ids: Sequence[str], now: Instant) -> entries.WakeItem | None:
+    def _plan_next_step(self, target: Candidate, run_ids: Sequence[str], now: Instant) -> entries.WakeItem | None:
         """Return the next step of the attempt to wake a machine: a packet, or more runs. None = nothing is due."""
         now_us, old = self._clock.cluster_us(now), self._state.wakes.machines.get(target.number)
         if not self._is_asleep(target, old, now) or not (senders := self._senders(target, now)):
@@ -143,7 +143,7 @@ class Waker:
         wake = Wake(member.number, now_us, now_us, is_manual=True)
         return entries.MachinesWake((entries.WakeItem(wake, 0, () if is_online else self._senders(target, now)),))
 
-    def applied(self, entry: entries.MachinesWake, turn: Turn) -> None:
+    def on_entry_applied(self, entry: entries.MachinesWake, turn: Turn) -> None:
         """Ask the neighbors to send the packets of a committed entry."""
         members = self._state.members
         facts = {candidate.number: candidate.facts for candidate in self._intents.candidates}

@@ -116,7 +116,7 @@ class EtcdElection:
         raft.heard_boot_us = self._check_boot_us = self._timeout_boot_us = turn.now.boot_us
         if raft.voters - {raft.node_id}:
             self._restart_timer(turn.now)
-        self.woke(turn)
+        self.on_timer(turn)
 
     def _restart_timer(self, now: Instant) -> None:
         timing = self._raft.timing
@@ -148,7 +148,7 @@ class EtcdElection:
         expiry = self.writer.lease_until_us if self._raft.role == "leader" else None
         return earliest(self._next_read(), self.writer.next_renewal(), expiry)
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         now_us, since_us = turn.now.boot_us, self._raft.syncing_since_us()
         if self._raft.role == "candidate" and since_us is not None and now_us - since_us > INSTALL_US:
             self.step_down(DISK_STALLED, turn)
@@ -170,7 +170,7 @@ class EtcdElection:
         self._problems.pop("etcd_write", None)
         self._problems.pop("etcd_clock", None)
 
-    def heartbeat(self, beat: Heartbeat, turn: Turn) -> None:
+    def on_heartbeat(self, beat: Heartbeat, turn: Turn) -> None:
         """Note how far the sender has seen the log. An agent without the log hears its leader only this way."""
         position = Position(beat.fence.generation, beat.fence.term, beat.applied_index)
         self._witnessed = self._witnessed.merged(position)
@@ -181,7 +181,7 @@ class EtcdElection:
         elif beat.leader == beat.profile.node_id and beat.fence.term >= self._raft.term:
             self.heard_leader(beat.fence.term, turn)
 
-    def gone(self, node_id: str, turn: Turn) -> None:
+    def on_agent_exited(self, node_id: str, turn: Turn) -> None:
         """If `node_id`, whose process has exited, owns the key, remove the key without waiting for its lease."""
         raft = self._raft
         owners = [
@@ -207,7 +207,7 @@ class EtcdElection:
         self._timeout_boot_us = self._poll_boot_us = turn.now.boot_us + delay_us
         if isinstance(self._request, ReadEtcd):
             self._request = None  # its response is out of date
-        self.woke(turn)
+        self.on_timer(turn)
 
     # Requests and responses
 
@@ -232,23 +232,23 @@ class EtcdElection:
         after_index = raft.commit_index if with_rows else None
         self._send(ReadEtcd(request=next(self._requests), after_index=after_index, evict=self._evict), turn)
 
-    def responded(self, response: EtcdResponse, turn: Turn) -> None:
+    def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> None:
         request = self._request
         if request is not None and response.request == request.request:
             self._request, self._poll_boot_us = None, turn.now.boot_us + POLL_US
             if isinstance(response, EtcdFailed):
-                self._failed(response, turn, is_write=isinstance(request, AcquireLeaderKey | CloseHead))
+                self._on_request_failed(response, turn, is_write=isinstance(request, AcquireLeaderKey | CloseHead))
             elif isinstance(response, EtcdRead):
                 self._handle_read(response, turn)
             elif isinstance(response, EtcdWritten) and isinstance(request, AcquireLeaderKey):
-                self._acquired(request, response, turn)
-        elif self.writer is not None and (failure := self.writer.responded(response, turn)):
+                self._on_key_acquired(request, response, turn)
+        elif self.writer is not None and (failure := self.writer.on_etcd_response(response, turn)):
             why = "its key in etcd has expired or was taken" if failure.kind == "conflict" else failure.why
             self.step_down(why, turn, may_retry=failure.kind == "unavailable")
-            self._failed(failure, turn, is_write=True)
+            self._on_request_failed(failure, turn, is_write=True)
         self._lead_if_ready(turn)
 
-    def _failed(self, failure: EtcdFailed, turn: Turn, *, is_write: bool) -> None:
+    def _on_request_failed(self, failure: EtcdFailed, turn: Turn, *, is_write: bool) -> None:
         self._evict = None  # the reason for it may be out of date when etcd responds again
         if failure.kind == "unreadable":
             turn.at_once(Halt(failure.why))
@@ -288,7 +288,7 @@ class EtcdElection:
         elif verdict == "closed":
             self._report("etcd_closed", why_closed(head), turn)
         elif verdict == "outlived":
-            self._outlived(head.generation, turn)
+            self._on_cluster_recovered(head.generation, turn)
         else:
             turn.at_once(Halt(OTHER_CLUSTER.format(theirs=head.cluster, ours=self._expectation.membership.cluster)))
 
@@ -296,11 +296,11 @@ class EtcdElection:
         if is_left_open(read.head, self._expectation.membership.cluster, self._retiring_for):
             self._close(read, OUTLIVED, turn)  # the next read shows whether that succeeded
         else:
-            self._outlived(self._retiring_for, turn)
+            self._on_cluster_recovered(self._retiring_for, turn)
 
-    def _outlived(self, generation: int, turn: Turn) -> None:
+    def _on_cluster_recovered(self, generation: int, turn: Turn) -> None:
         self._retiring_for, self._retired_for = 0, generation
-        self._host.outlived(generation, turn)
+        self._host.on_cluster_recovered(generation, turn)
 
     def _note_owner(self, read: EtcdRead, now: Instant) -> None:
         owner = (read.leader.node_id, read.leader.term) if read.leader else None
@@ -346,8 +346,10 @@ class EtcdElection:
         # This agent's turn comes a delay after the last change of the owner. `waited_us` is negative until then.
         delay_us = 0 if is_new or replaces else self._wait_us(head, now)
         waited_us = now.boot_us - self._owner_boot_us - delay_us
-        may_lead = (replaces or self._host.may_lead(now, is_current=False)) and not self._is_disk_stalled(now.boot_us)
-        if not may_lead or not self._has_right_clock(turn):
+        may_lead = (replaces or self._host.check_may_lead(now, is_current=False)) and not self._is_disk_stalled(
+            now.boot_us
+        )
+        if not may_lead or not self._check_clock(turn):
             self._poll_boot_us = now.boot_us + SLOW_POLL_US
             return
         if owner is None:
@@ -412,7 +414,7 @@ class EtcdElection:
         )
         self._send(request, turn)
 
-    def _acquired(self, request: AcquireLeaderKey, response: EtcdWritten, turn: Turn) -> None:
+    def _on_key_acquired(self, request: AcquireLeaderKey, response: EtcdWritten, turn: Turn) -> None:
         raft = self._raft
         if raft.term >= request.head.term or self._retiring_for:
             turn.at_once(RevokeLease(lease=response.lease))  # the response was delayed, and a later leader exists
@@ -422,7 +424,7 @@ class EtcdElection:
         raft.enter_term(request.head.term, turn, raft.node_id)
         self.writer = EtcdWriter(raft, self._requests, request, response, self._sent_boot_us)
         self._poll_boot_us = turn.now.boot_us
-        self.woke(turn)
+        self.on_timer(turn)
 
     # Loading the log
 
@@ -452,7 +454,7 @@ class EtcdElection:
                     return  # the next read finds that the logs differ
             raft.commit_index = row.index
 
-    def downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:
+    def on_snapshot_downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:
         """Handle the response to DownloadSnapshot. Returns whether the snapshot must be installed."""
         request, raft = self._request, self._raft
         if not isinstance(request, DownloadSnapshot) or request.snapshot.index != snapshot.index:
@@ -478,7 +480,7 @@ class EtcdElection:
         if writer is None or self.clocks is not None or not self._is_ready(turn.now.boot_us):
             return
         if not writer.head.closed:  # a recovery keeps its whole log
-            if not self._host.may_lead(turn.now, is_current=True):
+            if not self._host.check_may_lead(turn.now, is_current=True):
                 self.step_down("", turn)
                 return
             if raft.log.last_index > raft.commit_index:
@@ -498,7 +500,7 @@ class EtcdElection:
         voters = len(raft.voters | {raft.node_id}) if self._expectation.membership.is_listed else 0
         return trusted_walls(walls_us, voters, 0 if self._etcd_ahead_us is None else now.wall_us + self._etcd_ahead_us)
 
-    def _has_right_clock(self, turn: Turn) -> bool:
+    def _check_clock(self, turn: Turn) -> bool:
         """Whether this agent would continue the cluster's time correctly. If not, the problem is reported."""
         if (self._expectation.membership.is_listed and self._host.has_cluster_time()) or self._walls(turn.now):
             self._problems.pop("etcd_clock", None)

@@ -91,13 +91,13 @@ class EtcdLedger(BaseLedger):
             return now_boot_us
         return earliest(self._election.next_wakeup(now_boot_us), self._replication.next_wakeup(now_boot_us))
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         self._lost_leader = self.has_lost_leader(turn.now.boot_us)
-        self._election.woke(turn)
+        self._election.on_timer(turn)
 
     # Leadership
 
-    def won(self, now_boot_us: int) -> Clocks | None:  # noqa: ARG002 - the clocks were read in this turn
+    def take_election_win(self, now_boot_us: int) -> Clocks | None:  # noqa: ARG002 - the clocks were read in this turn
         clocks, self._election.clocks = self._election.clocks, None
         return clocks
 
@@ -138,13 +138,13 @@ class EtcdLedger(BaseLedger):
 
     # Events
 
-    def message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
+    def on_message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
         is_from_leader = False
         match message:
             case Append():
                 is_from_leader = self._follower.append(sender, message, turn)
             case Appended():
-                self._replication.appended(sender, message, turn)
+                self._replication.on_append_response(sender, message, turn)
             case TakeOver() if (sender, message.term) == (self._raft.leader, self.term):
                 self._election.take_over(turn)
             case Forgotten():
@@ -160,20 +160,20 @@ class EtcdLedger(BaseLedger):
             self._election.heard_leader(self.term, turn)
         return is_from_leader
 
-    def heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
+    def on_heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
         if can_vote:
-            self._election.heartbeat(beat, turn)
+            self._election.on_heartbeat(beat, turn)
         elif self._election.writer is not None:
             self._election.writer.check_worker(beat, turn)
 
-    def persisted(self, n: int, now_boot_us: int) -> None:  # noqa: ARG002 - part of the interface
-        self._raft.persisted(n)
+    def on_write_persisted(self, n: int, now_boot_us: int) -> None:  # noqa: ARG002 - part of the interface
+        self._raft.on_write_persisted(n)
 
-    def gone(self, node_id: str, turn: Turn) -> None:
-        self._election.gone(node_id, turn)
+    def on_agent_exited(self, node_id: str, turn: Turn) -> None:
+        self._election.on_agent_exited(node_id, turn)
 
-    def responded(self, response: EtcdResponse, turn: Turn) -> None:
-        self._election.responded(response, turn)
+    def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> None:
+        self._election.on_etcd_response(response, turn)
 
     def downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:
-        return self._election.downloaded(snapshot, turn)
+        return self._election.on_snapshot_downloaded(snapshot, turn)

@@ -150,14 +150,14 @@ class EtcdWriter:
         name = f"{head.generation:x}-{head.term:x}-{self._upload:x}"
         turn.after_writes(UploadSnapshot(request=self._upload, lease=self._lease, name=name))
 
-    def responded(self, response: EtcdResponse, turn: Turn) -> EtcdFailed | None:
+    def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> EtcdFailed | None:
         """Handle a response, unless it belongs to another request. Returns the failure if it ends the term."""
         write, renewal = self._write, self._renewal
         if response.request not in (write and write.request, renewal and renewal[0], self._upload):
             return None
         match response:
             case EtcdWritten() if write is not None:
-                self._written(write, response.version)
+                self._on_etcd_written(write, response.version)
             case LeaseRenewed() if renewal is not None:
                 self._renewal, self._renewed_boot_us = None, renewal[1]
             case SnapshotUploaded():
@@ -172,7 +172,7 @@ class EtcdWriter:
                 raise AssertionError(f"{type(response).__name__} is not a response to request {response.request}")
         return None
 
-    def _written(self, write: WriteEtcd, version: bytes) -> None:
+    def _on_etcd_written(self, write: WriteEtcd, version: bytes) -> None:
         self._write, self.head, self._version = None, write.head, version
         self._stored_record = write.leader or self._stored_record
         if write.compact:

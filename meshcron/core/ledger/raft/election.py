@@ -65,7 +65,7 @@ class Election:
         voter."""
         return self._due_boot_us if self._raft.votes and self._raft.role != "leader" else None
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         """Start a pre-vote or an election if the election timer has expired."""
         if not self._raft.votes or self._raft.role == "leader" or turn.now.boot_us < self._due_boot_us:
             return
@@ -107,7 +107,7 @@ class Election:
         """
         self._lease_lost_term = self._raft.term
 
-    def gone(self, node_id: str, turn: Turn) -> None:
+    def on_agent_exited(self, node_id: str, turn: Turn) -> None:
         """Start an election early if `node_id`, whose process is known to have exited, is the leader."""
         if node_id != self._raft.leader or self._raft.role != "follower":
             return
@@ -116,12 +116,12 @@ class Election:
 
     def _campaign_soon(self, turn: Turn) -> None:
         """Shorten the election timer, while still letting voters of higher rank go first."""
-        delay_us = self._place() * self._raft.timing.stand_us + self._jitter(self._raft.timing.stand_us // 2)
+        delay_us = self._place() * self._raft.timing.stand_us + self._draw_jitter(self._raft.timing.stand_us // 2)
         self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + delay_us)
 
     def _set_timer(self, turn: Turn) -> None:
         timing = self._raft.timing
-        wait_us = timing.sticky_us + self._place() * timing.rank_us + self._jitter(timing.jitter_us)
+        wait_us = timing.sticky_us + self._place() * timing.rank_us + self._draw_jitter(timing.jitter_us)
         if self._raft.term != self._lease_lost_term:
             wait_us = wait_us * self._raft.election_timeout_us // timing.sticky_us
         self._due_boot_us = turn.now.boot_us + wait_us
@@ -131,7 +131,7 @@ class Election:
         mine = self.rank(self._raft.node_id)
         return sum(self.rank(other) > mine for other in self._raft.voters)
 
-    def _jitter(self, below_us: int) -> int:
+    def _draw_jitter(self, below_us: int) -> int:
         """Return a pseudo-random jitter below `below_us`. It varies by voter and attempt, but is reproducible in
         simulations."""
         self._tries += 1
@@ -229,7 +229,7 @@ class Election:
         for other in sorted(raft.voters - {raft.node_id}):
             turn.after_writes(Send(other, message))
 
-    def persisted(self, n: int) -> None:
+    def on_write_persisted(self, n: int) -> None:
         """Count this agent's vote for itself once the write number `n` has made the vote durable."""
         raft = self._raft
         if raft.role == "candidate" and 0 < raft.vote_persist <= n:

@@ -85,18 +85,18 @@ class RaftLedger(BaseLedger):
             self._election.heard_leader(turn)
         return why
 
-    def woke(self, turn: Turn) -> None:
+    def on_timer(self, turn: Turn) -> None:
         self._lost_leader = self.has_lost_leader(turn.now.boot_us)
-        self._election.woke(turn)
+        self._election.on_timer(turn)
         self._replication.count_copies(turn.now.boot_us)
 
     def retire(self, generation: int, turn: Turn) -> bool:  # noqa: ARG002 - part of the interface
         return True
 
-    def gone(self, node_id: str, turn: Turn) -> None:
-        self._election.gone(node_id, turn)
+    def on_agent_exited(self, node_id: str, turn: Turn) -> None:
+        self._election.on_agent_exited(node_id, turn)
 
-    def won(self, now_boot_us: int) -> Clocks | None:
+    def take_election_win(self, now_boot_us: int) -> Clocks | None:
         if not self._election.won:
             return None
         self._election.won = False
@@ -108,7 +108,7 @@ class RaftLedger(BaseLedger):
 
     # Messages
 
-    def message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
+    def on_message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
         match message:
             case PreVote():
                 self._election.pre_vote(sender, message, turn)
@@ -126,24 +126,24 @@ class RaftLedger(BaseLedger):
             case Appended() if message.term > self.term and self.leads and self._replication.progress(sender):
                 self._election.yield_to_candidate(message.term, turn)
             case Appended():
-                self._replication.appended(sender, message, turn)
+                self._replication.on_append_response(sender, message, turn)
             case TakeOver():
                 self._election.take_over(sender, message, turn)
             case Forgotten():
                 self.has_forgotten = self.has_forgotten or self._follower.has_forgotten(sender, message)
         return False
 
-    def persisted(self, n: int, now_boot_us: int) -> None:
-        self._raft.persisted(n)
-        self._election.persisted(n)
+    def on_write_persisted(self, n: int, now_boot_us: int) -> None:
+        self._raft.on_write_persisted(n)
+        self._election.on_write_persisted(n)
         self._replication.count_copies(now_boot_us)
 
     # Inputs that only the etcd ledger uses
 
-    def heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
+    def on_heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
         """Ignore the heartbeat: Raft relies on its own messages only."""
 
-    def responded(self, response: EtcdResponse, turn: Turn) -> None:  # noqa: ARG002 - part of the interface
+    def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> None:  # noqa: ARG002 - part of the interface
         raise AssertionError(f"{type(response).__name__} without a request to etcd")
 
     def downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:  # noqa: ARG002 - as above

@@ -18,7 +18,7 @@ NOW_US = 100 * SECOND_US
 
 
 def beat(ring: Ring, profile: Profile, at_us: int) -> None:
-    ring.heartbeat(
+    ring.on_heartbeat(
         Heartbeat(
             profile=profile,
             fence=Fence(),
@@ -87,7 +87,7 @@ def test_a_recent_message_with_an_outdated_start_number_proves_that_an_agent_was
 def test_a_restarted_agent_is_admitted_once_its_previous_process_sends_no_heartbeats(copies: Clones) -> None:
     """After two seconds without a heartbeat from the previous process, the new process is no longer suspected of being
     a clone."""
-    copies.met(start(8, "b"), "", Turn(Instant(NOW_US, 0)))
+    copies.on_join_request(start(8, "b"), "", Turn(Instant(NOW_US, 0)))
     assert copies.classify(start(8, "b"), "", NOW_US + 2 * SECOND_US) == ""
 
 
@@ -102,7 +102,7 @@ def test_a_joining_agent_is_a_clone_if_the_original_keeps_sending_heartbeats() -
         turn = Turn(Instant(at_us, 0))
         finding = copies.classify(start(8, "b"), "", at_us)
         assert finding == ("copy" if at_us - NOW_US >= PROOF_US else "waits")
-        copies.met(start(8, "b"), "", turn)
+        copies.on_join_request(start(8, "b"), "", turn)
         warnings += turn.close(0)[1]
     assert len(warnings) == 1
 

@@ -100,22 +100,22 @@ class Node:
     def gates(self) -> tuple[tuple[str, int], ...]:
         return ()
 
-    def may_lead(self, now: Instant, *, is_current: bool) -> bool:
+    def check_may_lead(self, now: Instant, *, is_current: bool) -> bool:
         return not (self.is_removed and is_current)
 
     def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
         pass
 
-    def outlived(self, generation: int, turn: Turn) -> None:
+    def on_cluster_recovered(self, generation: int, turn: Turn) -> None:
         self.outlived_by = generation
 
     def do(self, act: Callable[[Turn], object]) -> None:
         """Handle one event in the same steps as the agent, and then a timer if one is due."""
-        for step in (act, self.ledger.woke):
+        for step in (act, self.ledger.on_timer):
             ledger, turn = self.ledger, Turn(Instant(self.now_us, WALL_US))
             ledger.check_lease(turn)
             step(turn)
-            if clocks := ledger.won(self.now_us):
+            if clocks := ledger.take_election_win(self.now_us):
                 self.clocks = clocks
                 ledger.lead(turn)
                 ledger.propose(entries.Noop(0, 0, 0), turn)
@@ -126,11 +126,11 @@ class Node:
             self.effects += new
             ledger.turn_closed(self._persists, self.now_us)
             if self.has_working_disk:
-                ledger.persisted(self._persists, self.now_us)
+                ledger.on_write_persisted(self._persists, self.now_us)
 
     def wait(self, for_us: int) -> None:
         self.now_us += for_us
-        self.do(self.ledger.woke)
+        self.do(self.ledger.on_timer)
 
     def taken(self, kind: type[T]) -> list[T]:
         """Remove and return the effects of one kind."""
@@ -143,10 +143,10 @@ class Node:
         return found
 
     def respond(self, response: events.EtcdResponse) -> None:
-        self.do(lambda turn: self.ledger.responded(response, turn))
+        self.do(lambda turn: self.ledger.on_etcd_response(response, turn))
 
     def hear(self, sender: str, message: Append | Appended | TakeOver) -> None:
-        self.do(lambda turn: self.ledger.message(sender, message, turn))
+        self.do(lambda turn: self.ledger.on_message(sender, message, turn))
 
     def read(self, head: Head | None = HEAD, leader: LeaderRecord | None = None, **more: Any) -> effects.ReadEtcd:
         """Respond to the read in progress, and return it."""
@@ -260,9 +260,9 @@ def test_a_follower_takes_over_at_once_when_the_leader_process_has_exited() -> N
     """The follower replaces the leader's key in etcd without waiting, even if a delayed `Append` message from the dead
     leader still arrives."""
     node = follower()
-    node.do(lambda turn: node.ledger.gone("b", turn))
+    node.do(lambda turn: node.ledger.on_agent_exited("b", turn))
     assert not node.taken(effects.ReadEtcd)
-    node.do(lambda turn: node.ledger.gone("a", turn))
+    node.do(lambda turn: node.ledger.on_agent_exited("a", turn))
     node.hear("a", APPEND)
     assert node.read().evict == ("a", 1)
     acquire = node.grant()
@@ -274,7 +274,7 @@ def test_a_follower_stops_trying_to_replace_a_leader_that_turns_out_to_be_alive(
     """A follower believes that the leader is dead, but cannot take over while etcd is unavailable. Then a message from
     the leader arrives. The follower no longer tries to delete the leader's key in etcd."""
     node = follower()
-    node.do(lambda turn: node.ledger.gone("a", turn))
+    node.do(lambda turn: node.ledger.on_agent_exited("a", turn))
     node.respond(events.EtcdFailed(request=node.one(effects.ReadEtcd).request, kind="unavailable"))
     node.hear("a", APPEND)
     node.wait(10 * SECOND_US)
@@ -331,7 +331,7 @@ def test_an_agent_without_data_loads_snapshot_and_log_from_etcd_before_it_leads(
 
     def install(turn: Turn) -> None:
         assert node.ledger.downloaded(events.SnapshotArrived("", 0, 1, 1, LOG[0].crc, catalog_of([])), turn)
-        node.ledger.installed(1, 1, LOG[0].crc, frozenset("a"))
+        node.ledger.on_snapshot_installed(1, 1, LOG[0].crc, frozenset("a"))
 
     node.has_working_disk = has_working_disk
     node.do(install)
@@ -392,7 +392,7 @@ def test_an_agent_reads_etcd_a_second_time_before_it_concludes_that_etcd_lost_en
     """A member reports a log entry that the agent's read of etcd does not show. The entry may simply be newer than that
     read. Only when a second read also lacks it does the agent close the log to writes."""
     node = Node()
-    node.do(lambda turn: node.ledger.heartbeat(heartbeat_of("b", applied_index=4), turn, can_vote=True))
+    node.do(lambda turn: node.ledger.on_heartbeat(heartbeat_of("b", applied_index=4), turn, can_vote=True))
     node.read(leader=OWNER)
     assert not node.taken(effects.CloseHead)
     node.wait(SECOND_US)
@@ -403,10 +403,12 @@ def test_an_agent_reads_etcd_a_second_time_before_it_concludes_that_etcd_lost_en
 def test_a_leader_steps_down_when_a_replica_has_entries_that_etcd_lacks() -> None:
     node = leader()
     node.do(
-        lambda turn: node.ledger.heartbeat(heartbeat_of("b", applied_index=4, fence=Fence(0, 2)), turn, can_vote=True)
+        lambda turn: node.ledger.on_heartbeat(
+            heartbeat_of("b", applied_index=4, fence=Fence(0, 2)), turn, can_vote=True
+        )
     )
     assert node.ledger.leads
-    node.do(lambda turn: node.ledger.heartbeat(heartbeat_of("b", applied_index=5), turn, can_vote=True))
+    node.do(lambda turn: node.ledger.on_heartbeat(heartbeat_of("b", applied_index=5), turn, can_vote=True))
     assert not node.ledger.leads
 
 
@@ -415,11 +417,11 @@ def test_the_leader_only_warns_when_a_worker_reports_a_newer_term_than_etcd_has(
     renews its lease in etcd, which rules that out. Only then does it warn, and it keeps leading."""
     node, beat = leader(), heartbeat_of("w", fence=Fence(0, 3))
     for _ in range(2):
-        node.do(lambda turn: node.ledger.heartbeat(beat, turn, can_vote=False))
+        node.do(lambda turn: node.ledger.on_heartbeat(beat, turn, can_vote=False))
     assert not node.ledger.problem
     node.wait(500 * MS)
     node.respond(events.LeaseRenewed(request=node.one(effects.RenewLease).request))
-    node.do(lambda turn: node.ledger.heartbeat(beat, turn, can_vote=False))
+    node.do(lambda turn: node.ledger.on_heartbeat(beat, turn, can_vote=False))
     assert (node.ledger.leads, node.one(effects.Alarm).text) == (True, node.ledger.problem)
 
 

@@ -346,7 +346,7 @@ def leading_voter() -> tuple[Replication, Turn]:
     raft.become("candidate")
     leader.lead(turn)
     leader.follow({"b", "c"}, turn)
-    leader.appended("b", ack(ok=True, match=3, sent_us=900_000), turn)
+    leader.on_append_response("b", ack(ok=True, match=3, sent_us=900_000), turn)
     return leader, Turn(Instant(2 * SECOND_US, 0))
 
 
@@ -377,7 +377,7 @@ def test_the_leader_raises_the_election_timeout_before_it_starts_a_run_on_many_m
 
     def requested_at(second: int) -> int:
         at_us = second * SECOND_US
-        leader.appended("b", ack(ok=True, match=5, sent_us=at_us - 1000, last=5), Turn(Instant(at_us, 0)))
+        leader.on_append_response("b", ack(ok=True, match=5, sent_us=at_us - 1000, last=5), Turn(Instant(at_us, 0)))
         return sent(leader, at_us)[-1].election_timeout_us
 
     leader.expect_runs(12, 2 * SECOND_US)
@@ -415,7 +415,7 @@ def test_the_leader_sends_append_messages_less_often_once_a_follower_confirms_it
             # nothing.
             response = replace(response, election_timeout_us=append.election_timeout_us if confirms else 0)
             if responds or at_us < 5 * SECOND_US:
-                leader.appended("b", response, Turn(Instant(at_us + 1000, 0)))
+                leader.on_append_response("b", response, Turn(Instant(at_us + 1000, 0)))
     assert times_us[-1] - times_us[-2] == interval_us
 
 
@@ -431,11 +431,11 @@ def test_the_leader_limits_the_unacknowledged_entries_that_it_sends_to_a_slow_fo
         appends += (new := sent(leader, now_us))
         for beat in new:
             if not beat.heads:
-                leader.appended("b", ack(ok=True, match=3, sent_us=beat.sent_boot_us, last=5), turn)
+                leader.on_append_response("b", ack(ok=True, match=3, sent_us=beat.sent_boot_us, last=5), turn)
     assert len([one for one in appends if not one.heads]) >= 3
     loaded = [one for one in appends if one.heads]
     assert len(loaded) == IN_FLIGHT_MAX
-    leader.appended("b", ack(ok=True, match=loaded[1].heads[-1].index, sent_us=now_us, last=99), turn)
+    leader.on_append_response("b", ack(ok=True, match=loaded[1].heads[-1].index, sent_us=now_us, last=99), turn)
     (rest,) = sent(leader, now_us)
     assert [rest.heads[0].index, rest.heads[-1].index] == [loaded[-1].heads[-1].index + 1, leader._raft.log.last_index]
     grow(leader)
@@ -468,10 +468,10 @@ def test_leadership_is_transferred_only_once_the_successor_has_the_whole_log() -
     leader.hand_over("b", turn)
     assert turn.close(0)[1] == []
     last = leader._raft.log.last_index
-    leader.appended("b", ack(ok=True, match=last, sent_us=append.sent_boot_us, last=last), turn)
+    leader.on_append_response("b", ack(ok=True, match=last, sent_us=append.sent_boot_us, last=last), turn)
     assert turn.close(0)[1] == [Send("b", TakeOver(leader._raft.term))]
     late = Turn(Instant(3 * SECOND_US, 0))
-    leader.appended("b", ack(ok=True, match=last, sent_us=append.sent_boot_us, last=last), late)
+    leader.on_append_response("b", ack(ok=True, match=last, sent_us=append.sent_boot_us, last=last), late)
     assert late.close(0)[1] == []
 
 
@@ -507,7 +507,7 @@ def test_a_follower_that_responds_to_a_probe_gets_exactly_the_entries_that_it_la
     probe = commit_while_silent(leader, 50, seconds=5)[-1]
     last = 5 + received
     response = ack(ok=last == probe.prev_index, match=last, sent_us=probe.sent_boot_us, last=last)
-    leader.appended("b", response, Turn(Instant(6 * SECOND_US, 0)))
+    leader.on_append_response("b", response, Turn(Instant(6 * SECOND_US, 0)))
     indexes = [head.index for append in sent(leader, 6 * SECOND_US) for head in append.heads]
     assert indexes == list(range(last + 1, leader._raft.log.last_index + 1))
 
@@ -525,7 +525,9 @@ def test_the_leader_creates_a_snapshot_for_an_offline_follower_only_when_it_resp
 
     (probe,) = effects_for_follower(7 * SECOND_US)
     assert isinstance(probe, Send)
-    leader.appended("b", ack(ok=False, match=5, sent_us=7 * SECOND_US, last=5), Turn(Instant(7 * SECOND_US, 0)))
+    leader.on_append_response(
+        "b", ack(ok=False, match=5, sent_us=7 * SECOND_US, last=5), Turn(Instant(7 * SECOND_US, 0))
+    )
     assert effects_for_follower(7 * SECOND_US) == [SendSnapshot("b", 1)]
 
 
@@ -536,7 +538,7 @@ def test_the_leader_resends_entries_whose_append_message_was_lost() -> None:
     grow(leader)
     first = [one for one in sent(leader, SECOND_US) if one.heads]
     refused = ack(ok=False, match=first[0].prev_index, sent_us=SECOND_US, last=first[0].prev_index)
-    leader.appended("b", refused, turn)
+    leader.on_append_response("b", refused, turn)
     again = [one for one in sent(leader, SECOND_US + 1) if one.heads]
     assert [one.heads for one in again] == [one.heads for one in first]
 
@@ -549,8 +551,8 @@ def test_a_follower_that_lost_acknowledged_entries_no_longer_counts_toward_the_m
     """A follower acknowledges entries, and later reports a shorter log. The leader ignores its further acknowledgments,
     informs it with a `Forgotten` message, and raises an alarm."""
     leader, turn = leading_voter()
-    leader.appended("b", ack(ok=ok, match=2, sent_us=1_500_000, last=2), turn)
-    leader.appended("b", ack(ok=True, match=5, sent_us=1_600_000, last=5), turn)
+    leader.on_append_response("b", ack(ok=ok, match=2, sent_us=1_500_000, last=2), turn)
+    leader.on_append_response("b", ack(ok=True, match=5, sent_us=1_600_000, last=5), turn)
     found = leader.progress("b")
     assert found is not None
     assert (found.match_index, found.forgotten_index, found.acked_sent_us) == (0, 3, SECOND_US)
@@ -578,7 +580,7 @@ def test_the_leader_does_not_conclude_from_an_ambiguous_reply_that_a_follower_lo
     leader, turn = leading_voter()
     # The reply may be delayed, or belong to a repeated `Append`. The follower may also have extra entries from an old
     # leader, or be too old to report its last index.
-    leader.appended("b", reply, turn)
+    leader.on_append_response("b", reply, turn)
     found = leader.progress("b")
     assert found is not None
     assert (found.match_index, found.forgotten_index) == (3, 0)
@@ -616,7 +618,7 @@ def effects_of(turn: Turn) -> tuple[list[object], list[str]]:
 
 def test_a_leader_steps_down_when_a_follower_responds_with_a_higher_term() -> None:
     leader, turn = leading_voter()
-    leader.appended("b", replace(ack(ok=False, match=0, sent_us=SECOND_US), term=2), turn)
+    leader.on_append_response("b", replace(ack(ok=False, match=0, sent_us=SECOND_US), term=2), turn)
     assert (leader._raft.role, effects_of(turn)) == ("follower", ([BallotRow(2, "")], []))
 
 
@@ -644,7 +646,7 @@ def sole_voter(*, learner_at: int) -> Replication:
     leader, turn = leading_voter()
     leader._raft.rosters = [(0, frozenset("a"))]
     leader._raft.commit_index = leader._raft.durable_index = 5
-    leader.appended("b", ack(ok=True, match=learner_at, sent_us=990_000, last=learner_at), turn)
+    leader.on_append_response("b", ack(ok=True, match=learner_at, sent_us=990_000, last=learner_at), turn)
     return leader
 
 
@@ -664,7 +666,7 @@ def test_the_only_voter_waits_a_moment_for_its_learner() -> None:
     sent(leader, first_us)
     assert leader.next_wakeup(first_us) == first_us + LEARNER_TIMEOUT_US
     turn = Turn(Instant(first_us + 4_000, 0))
-    leader.appended("b", ack(ok=True, match=6, sent_us=first_us, last=6), turn)
+    leader.on_append_response("b", ack(ok=True, match=6, sent_us=first_us, last=6), turn)
     assert leader._raft.commit_index == 6
     assert commit(leader, first_us + 5_000) == 6
     leader.count_copies(first_us + 5_000 + LEARNER_TIMEOUT_US)
@@ -700,5 +702,5 @@ def test_a_leader_with_other_voters_does_not_wait_for_learners() -> None:
     leader = sole_voter(learner_at=5)
     assert commit(leader, 2 * SECOND_US) == 5
     leader._raft.rosters.append((6, frozenset("ac")))
-    leader.appended("c", ack(ok=True, match=6, sent_us=SECOND_US, last=6), Turn(Instant(2 * SECOND_US, 0)))
+    leader.on_append_response("c", ack(ok=True, match=6, sent_us=SECOND_US, last=6), Turn(Instant(2 * SECOND_US, 0)))
     assert leader._raft.commit_index == 6

@@ -48,7 +48,7 @@ def test_a_member_counts_as_alive_until_its_heartbeat_is_750_ms_overdue(pause_ms
     more than one second, only one second is granted."""
     ring = Ring("a", LAN)
     ring.start(0)
-    ring.heartbeat(beat(pause_ms * MS), 0)
+    ring.on_heartbeat(beat(pause_ms * MS), 0)
     assert ring.is_heard("b", heard_for_ms * MS)
     assert not ring.is_heard("b", heard_for_ms * MS + 1)
 
@@ -61,7 +61,7 @@ def test_a_member_that_announces_a_longer_heartbeat_interval_does_not_count_as_l
     must not count as later than a member that sends four."""
     ring = Ring("a", LAN)
     ring.start(0)
-    ring.heartbeat(beat(pause_ms * MS), 0)
+    ring.on_heartbeat(beat(pause_ms * MS), 0)
     assert ring.late_us("b", 1400 * MS) == late_ms * MS
     assert ring.late_us("b", 100 * MS) == (0 if pause_ms > 250 else 100 * MS)
 
@@ -87,14 +87,14 @@ def test_a_failed_member_stays_failed_until_the_leader_itself_hears_it(unheard):
     connected to the failed one. The leader must not conclude from this that the failed member is back."""
     ring, members = Ring("a", LAN), frozenset("abc")
     ring.start(0)
-    ring.heartbeat(beat(0), 0)
+    ring.on_heartbeat(beat(0), 0)
     ring.detect_failures(frozenset("ab"), VOTERS, 0, 2000 * MS)
     ring.detect_failures(frozenset("ab"), VOTERS, 0, 3000 * MS)
     for at_us in range(3000 * MS, 6500 * MS, 250 * MS):
-        ring.heartbeat(beat_of("c", unheard=unheard), at_us)
+        ring.on_heartbeat(beat_of("c", unheard=unheard), at_us)
         ring.detect_failures(members, VOTERS, 0, at_us)
         assert ring.failed == {"b"}
-    ring.heartbeat(beat(0), at_us)
+    ring.on_heartbeat(beat(0), at_us)
     ring.detect_failures(members, VOTERS, 0, at_us)
     assert not ring.failed
 
@@ -109,7 +109,7 @@ def test_a_silent_member_needs_a_witness_only_if_an_online_member_monitors_it(si
         online, ring = rng.sample(ids[1:], rng.randrange(min(size, 5))), Ring("a", LAN)
         for at_us in range(0, 3000 * MS, 250 * MS):
             for one in online if at_us else ids[1:]:
-                ring.heartbeat(beat_of(one), at_us)
+                ring.on_heartbeat(beat_of(one), at_us)
             ring.detect_failures(frozenset(ids), voters, 0, at_us)
         monitored = {one for watcher in online for one in to_hear(watcher, infos, "a")}
         assert ring.failed == set(ids) - {"a", *online, *monitored}
@@ -119,7 +119,7 @@ def failed_after_ms(members: int, check_ms: int) -> int:
     """Return when a leader that checks every `check_ms` declares a silent member as failed."""
     ring, node_ids = Ring("a", LAN), frozenset({"a", "b", *map(str, range(members - 2))})
     ring.start(0)
-    ring.heartbeat(beat(0), 0)
+    ring.on_heartbeat(beat(0), 0)
     for now_ms in range(0, 60_000, check_ms):
         ring.detect_failures(node_ids, VOTERS, 0, now_ms * MS)
         if "b" in ring.failed:

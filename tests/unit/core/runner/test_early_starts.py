@@ -103,7 +103,7 @@ def test_a_jump_of_cluster_time_cancels_the_processes_at_the_start_barrier(step_
     hand = waiting("x")
     hand.runner._clock._lead_us += step_us
     assert hand.runner.next_wakeup() == 0
-    hand.do(hand.runner.woke)
+    hand.do(hand.runner.on_timer)
     assert cancels(hand) == cancelled
 
 

@@ -29,7 +29,7 @@ def test_a_thousand_results_are_sent_as_fast_as_they_are_acknowledged() -> None:
         assert not next_batch(outbox, 1)
         sent += batch
         for name in batch:
-            outbox.acknowledged(name)
+            outbox.acknowledge(name)
     assert sent == names
     assert not outbox
     assert outbox.next_wakeup() is None
@@ -43,7 +43,7 @@ def test_an_unacknowledged_result_does_not_block_other_results() -> None:
     assert not next_batch(outbox, ANSWER_US)
     assert outbox.next_wakeup() == 1 + ANSWER_US
     assert next_batch(outbox, 1 + ANSWER_US) == ["next"]
-    outbox.acknowledged("next")
+    outbox.acknowledge("next")
     assert outbox.next_wakeup() == 1 + RESEND_US
     assert next_batch(outbox, 1 + RESEND_US) == ["mute"]
 
@@ -62,5 +62,5 @@ def test_all_results_are_resent_after_a_change_of_leader() -> None:
     while batch := next_batch(outbox, at):
         again += batch
         for name in batch:
-            outbox.acknowledged(name)
+            outbox.acknowledge(name)
     assert again == names

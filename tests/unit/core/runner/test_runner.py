@@ -180,7 +180,7 @@ def test_an_execution_is_marked_as_starting_on_disk_before_its_process_is_spawne
     not start the process a second time."""
     hand.run(order(due=10))
     hand.boot_us += 10 * SECOND_US
-    hand.do(hand.runner.woke)
+    hand.do(hand.runner.on_timer)
     persist, start = hand.effects
     assert isinstance(persist, Persist)
     assert [row.state for row in persist.rows if isinstance(row, SeenRow)] == ["starting"]
@@ -236,7 +236,7 @@ def test_an_execution_is_skipped_if_its_machine_was_suspended_until_after_the_de
     hand = Hand(slots=1).start()
     hand.run(order("x", due=60, start_by=120, wait_until=600))
     hand.boot_us += 601 * SECOND_US
-    hand.do(hand.runner.woke)
+    hand.do(hand.runner.on_timer)
     assert hand.outcomes == [("x", "skipped", "late: the agent was away")]
     assert hand.starts == []
 

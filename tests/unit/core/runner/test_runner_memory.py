@@ -186,7 +186,7 @@ def test_after_a_restart_no_execution_starts_until_the_leader_sends_the_time() -
     hand.advance_to(130)  # z is forgotten: the mark is now past y's due time
     hand.start()
     hand.ended("x")
-    hand.do(hand.runner.woke)
+    hand.do(hand.runner.on_timer)
     assert hand.starts == ["x"]
     hand.run(order("y", start_by=1000))
     assert hand.starts == ["x", "y"]
@@ -359,7 +359,7 @@ def test_an_agent_deletes_a_forgotten_execution_in_the_write_of_the_next_one(han
     order. After a crash, that time lets the agent reject a duplicate of the order as expired."""
     hand.stop("x", start_by=120)
     hand.boot_us += 125 * SECOND_US
-    hand.do(hand.runner.woke)
+    hand.do(hand.runner.on_timer)
     assert not hand.written
     hand.stop("y", start_by=300)
     mark, drop, _ = hand.written

@@ -49,7 +49,7 @@ class Machine(Hand):
         ]
         self.run(*orders, specs=tuple({spec.uid: spec for spec in specs}.values()))
         while self.runner.more:
-            self.do(self.runner.woke)
+            self.do(self.runner.on_timer)
 
 
 def job_of(execution_id: str) -> str:

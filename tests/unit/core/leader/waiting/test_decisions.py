@@ -70,9 +70,9 @@ class Leader:
     def apply(self, entry: entries.Entry) -> None:
         """Apply an entry as the leader does."""
         applied = self.book.apply(entry)
-        self.waiting_runs.applied(entry, self.book.rows)
+        self.waiting_runs.on_entry_applied(entry, self.book.rows)
         for uid in applied.touched:
-            self.waiting_runs.touched(uid)
+            self.waiting_runs.on_job_touched(uid)
 
 
 def test_a_waiting_run_starts_once_when_its_machine_comes_back_online() -> None:
@@ -122,7 +122,7 @@ def test_an_edit_of_the_job_applies_to_its_waiting_run_at_once(edit: dict[str, A
     leader = Leader()
     assert leader.decide(100, 2) == []
     leader.book.put(**{"cursor": 1, "tags": {"role": "web"}, "start_deadline_us": DEADLINE_US, **edit})
-    leader.waiting_runs.applied(leader.book.log[-1], leader.book.rows)
+    leader.waiting_runs.on_entry_applied(leader.book.log[-1], leader.book.rows)
     assert leader.decide(101, 2) == [decision]
 
 
@@ -147,7 +147,7 @@ def test_a_waiting_run_does_not_move_to_another_machine_when_its_job_is_edited()
     leader = Leader()
     assert leader.decide(100, 2) == []
     leader.book.put(cursor=1, tags={"role": "web:1"}, start_deadline_us=DEADLINE_US)
-    leader.waiting_runs.applied(leader.book.log[-1], leader.book.rows)
+    leader.waiting_runs.on_entry_applied(leader.book.log[-1], leader.book.rows)
     assert leader.decide(101, 2) == []
     assert leader.decide(102) == [((2,), "")]
 
