@@ -182,8 +182,9 @@ def test_the_output_command_with_the_follow_option_exits_when_the_execution_ends
     """`output --follow` prints the output of a running execution, and exits when the execution ends."""
     add(cli, "follow", command="echo a; sleep 0.5; echo b")
     assert cli("run", "follow").returncode == 0
-    wait_for(lambda: data(cli("history", "follow", "--json")))
-    assert cli("output", "follow", "--follow").stdout == "a\nb\n"
+    wait_for(lambda: any(execution["status"] != "armed" for execution in data(cli("history", "follow", "--json"))))
+    followed = cli("output", "follow", "--follow")
+    assert (followed.stdout, followed.stderr) == ("a\nb\n", "")
 
 
 def test_kill_stops_a_running_execution(cli: Cli) -> None:
