@@ -155,6 +155,30 @@ def test_a_sender_that_does_not_stop_a_request_is_killed(play, site, monkeypatch
     play(scenario)
 
 
+def test_a_slow_copier_of_an_adopted_request_does_not_get_the_sender_killed(play, site):
+    async def scenario(stage):
+        sender = await start_sender(stage, site)
+        started = await stage.started("", **request(f"{site.url}/held", fail_on_output="error"))
+        await submit(stage, f"{site.url}/held", "other")
+        await stage.until(lambda: len(site.asked) == 2)
+        copier = psutil.Process(stage.processes._running["a"].copier.pid)
+        copier.suspend()
+        try:
+            stage.restart(started)
+            stage.processes.adopt("other", 0, 0)
+            adopted = stage.processes._running["a"]
+            stage.processes.signal("a", force=False)
+            await stage.until(lambda: adopted.has_command_ended(adopted.directory))
+            adopted._kill_unresponsive_sender()
+        finally:
+            copier.resume()
+        site.release.set()
+        assert (await stage.ended("other")).output_tail == DONE
+        await stage.until(lambda: not alive(sender.pid))
+
+    play(scenario)
+
+
 @pytest.mark.parametrize("fault", ["death", "cancel", "cancel after a restart"])
 def test_a_request_that_ends_at_the_start_barrier_is_cancelled_and_never_sent(play, site, fault):
     async def scenario(stage):

@@ -101,7 +101,7 @@ class Dispatcher:
     def _start(self, request: Request, *, lacks_fds: bool) -> None:
         if self._is_terminated or request.is_stop_requested():
             request.stop()
-            request.refuse("it was stopped")
+            request.refuse("it was stopped")  # only closes the descriptors of its thread
         elif lacks_fds:
             request.refuse("too many files are open (raise the agent's limit: ulimit -n, LimitNOFILE)")
         else:
@@ -112,8 +112,11 @@ class Dispatcher:
 
     def _on_control(self, fd: int) -> None:
         """Handle a stop, the end of a request, or the exit of its agent."""
-        request = self._requests.pop(fd)
         self._poll.unregister(fd)
+        self._check_request(self._requests.pop(fd))
+
+    def _check_request(self, request: Request) -> None:
+        """Stop a request if an agent wants that. One that stays open has lost its agent."""
         if request.is_open and request.is_stop_requested():
             request.stop()
         if request.is_open:
@@ -127,12 +130,7 @@ class Dispatcher:
         self._marks_checked_at = time.monotonic()
         requests, self._orphans = self._orphans, []
         for request in requests:
-            if request.is_stop_requested():
-                request.stop()
-            if request.is_open:
-                self._orphans.append(request)
-            else:
-                request.close()
+            self._check_request(request)
 
 
 def loaded_files() -> list[str]:

@@ -68,7 +68,7 @@ class SenderRequest(Process):
         get_running_loop().call_later(UNRESPONSIVE_SECONDS, self._kill_unresponsive_sender)
 
     def _kill_unresponsive_sender(self) -> None:
-        if self.over or not self.output.is_being_copied():
+        if self.has_command_ended(self.directory) or not self.output.is_being_copied():  # a copier may hold the lock
             return
         stat = process_stat(self.sender_pid)
         if stat and stat.state == "D":
