@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from meshcron.core.catalog.state import policy
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import History, Job
@@ -99,7 +100,7 @@ class Conditions:
         if job.max_parallel and state and state.revision == execution.revision:
             self.world.happened["took its turn"] += 1
             has_check = any(agent.state.open[id_].is_check for id_ in state.open_ids)
-            count = len(agent.state.in_the_way(state)) - (has_check and job.concurrency == "replace")
+            count = len(policy.in_the_way(agent.state, state)) - (has_check and job.concurrency == "replace")
             assert count <= job.max_parallel, f"23: {job.name} is ordered on {count} hosts"
 
     def started(self, host, execution_id):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.outcomes import RERUNS_MAX
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import HOST_TAG, Execution, Status, is_named_run, runs_anywhere
@@ -138,7 +139,7 @@ class ExecutionChecks:
         if self.locks.setdefault(ordered.run_id, job.lock) != job.lock:
             self.locks[ordered.run_id] = ""
         self.locks[ordered.id] = self.locks[ordered.run_id]
-        if ordered.is_check and state.replaces_late(job):
+        if ordered.is_check and policy.replaces_late(state, job):
             self.probes.add(ordered.id)
 
     def _check_record(self, agent: Agent, execution: Execution) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import textwrap
 from collections.abc import Callable
+from types import ModuleType
 
 import pytest
 from msgspec import Struct
@@ -14,7 +15,7 @@ class Mutation(Struct, frozen=True):
     """A rule, the source edit that removes it, the scenario that must then fail, and the expected failure message."""
 
     rule: str
-    where: type
+    where: type | ModuleType
     method: str
     old: str
     new: str
@@ -22,8 +23,8 @@ class Mutation(Struct, frozen=True):
     breaks: str
 
 
-def mutate(patch: pytest.MonkeyPatch, where: type, method: str, old: str, new: str) -> None:
-    """Replace `old` with `new` in the source of a method. `old` must occur exactly once."""
+def mutate(patch: pytest.MonkeyPatch, where: type | ModuleType, method: str, old: str, new: str) -> None:
+    """Replace `old` with `new` in the source of a method or function. `old` must occur exactly once."""
     function = getattr(where, method)
     source = textwrap.dedent(inspect.getsource(function))
     assert source.count(old) == 1, f"{where.__name__}.{method} no longer reads {old!r}: rewrite this mutation"

@@ -12,7 +12,7 @@ import pytest
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext
-from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.effects import RunWhenIdle
 from meshcron.core.leader.waiting.obstacles import Obstacles
@@ -158,7 +158,7 @@ MUTATIONS = (
         "children start after the last machine",
         Children,
         "on_entry_applied",
-        "state.jobs.get(before.uid), state.is_open(run_id)",
+        "state.jobs.get(before.uid), policy.is_open(state, run_id)",
         "state.jobs.get(before.uid), bool(state.run_open.get(run_id))",
         the_check_of_a_parent_passes_on_only_one_of_two_machines,
         "^33: ",
@@ -183,7 +183,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a reboot waits for the runs that need its machine",
-        State,
+        policy,
         "uses_of",
         " or (execution.uid, execution.revision) in needing",
         "",

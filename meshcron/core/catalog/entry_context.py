@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.health import counters
 from meshcron.core.catalog.health.outcomes import Moment
 from meshcron.core.catalog.health.records import HealthRecords
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import description_key, json_text
@@ -352,7 +353,7 @@ class EntryContext:
 
     def describes_job(self, final: Execution) -> bool:
         """Whether an outcome counts for its job's status. A run for a past time must not hide a later problem."""
-        if not self.state.is_for_past(final):
+        if not policy.is_for_past(self.state, final):
             return True
         problems = (problem for record in self.state.health.of(final.uid) for problem in record.problems)
         return not final.is_backfill and all(self._precedes(problem, final) for problem in problems)
@@ -423,7 +424,7 @@ class EntryContext:
         if self.state.locks.runs:
             ended = self.given_up | {execution.run_id for execution in self.applied.closed}
             ended |= self.state.locks.runs.keys() & self.state.retrying_runs.keys()  # a pause may have begun
-            self.rows += self.state.locks.release(ended, self.state.keeps_lock)
+            self.rows += self.state.locks.release(ended, lambda run_id: policy.keeps_lock(self.state, run_id))
 
     def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:
         """Return the execution id for a retry. `before` is the id of the previous attempt.

@@ -16,6 +16,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.stopped_parents import is_stopped
 from meshcron.domain.model import Execution, is_manual_run
@@ -39,7 +40,7 @@ class OldProtocolRounds:
 
     def on_parent_run_ended(self, child: JobState, parent: str, final: Execution) -> None:
         """Note that a run of a parent has ended, whether or not it triggers the child. Repeating this has no effect."""
-        if self._has_rounds(child) and not is_manual_run(final.run_id) and not self._state.is_for_past(final):
+        if self._has_rounds(child) and not is_manual_run(final.run_id) and not policy.is_for_past(self._state, final):
             self._end(child, parent, logical_in(final.env) or max(final.scheduled_wall_us, final.until_wall_us))
 
     def _end(self, child: JobState, parent: str, at_us: int) -> None:

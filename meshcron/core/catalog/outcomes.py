@@ -11,6 +11,7 @@ from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.health.open_runs import note_sleep
 from meshcron.core.catalog.jobs import Jobs
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.sleepers import update_asleep
 from meshcron.core.catalog.state.state import State
@@ -170,7 +171,7 @@ class Outcomes:
             is_pending = state.has_one_waiting_model and any(
                 run.has_machine for run in state.waiting_for(job_state.uid)
             )
-            if not (is_pending or job_state.open_ids or state.is_busy(job_state)):
+            if not (is_pending or job_state.open_ids or policy.is_busy(state, job_state)):
                 self._jobs.delete(entries.JobDelete(job_state.uid, job_state.revision))
 
     def _drop_unnamed_revision(self, state: JobState, revision: int) -> None:
@@ -285,7 +286,8 @@ def _as_shutdown(state: State, execution: Execution, item: ResultItem) -> Result
 
     A power loss counts too, because the boot starts the job again in either case.
     """
-    return replace(item, kind="killed") if is_ended_by_restart(item) and state.ends_at_shutdown(execution) else item
+    is_normal_end = is_ended_by_restart(item) and policy.ends_at_shutdown(state, execution)
+    return replace(item, kind="killed") if is_normal_end else item
 
 
 def _interruption(execution: Execution) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.lock_queue import is_busy_with_past, may_queue
 from meshcron.core.catalog.state.meta_rows import DECIDED, json_text
@@ -118,18 +119,18 @@ class Ticks:
             return False  # it has targets, and another run has taken the lock
 
         if execution:
-            if state.job.is_rollout and self._state.free_rollout_steps(state) <= 0:
+            if state.job.is_rollout and policy.free_rollout_steps(self._state, state) <= 0:
                 return False  # for example, `max_parallel` is 2, and two machines are already running the job
-            return not self._state.overlaps(state, execution)
+            return not policy.overlaps(self._state, state, execution)
 
         starts_nothing = not (item.targets or item.down)
         if starts_nothing or state.job.concurrency == "allow":
             return True
         if item.attempt > 1:
             # `is_busy` counts waiting retries, so a retry would be in its own way. Only open executions block it.
-            return not self._state.blocks_retry(state, pending)
+            return not policy.blocks_retry(self._state, state, pending)
         # For example, two manual runs of an idle job with `forbid` were proposed together. The second finds it busy.
-        return not self._state.is_busy(state)
+        return not policy.is_busy(self._state, state)
 
     def _awaits_drain(self, state: JobState, item: Intent, run: WaitingRun) -> bool:
         """Whether an order would start a run on a drained machine, or reboot one that is in use."""
@@ -141,13 +142,13 @@ class Ticks:
 
     def _precedes_replacement(self, state: JobState, item: Intent, pending: WaitingRun | None) -> bool:
         """Whether a decision only makes a run wait or orders its check, beside the run that it is to replace."""
-        if not self._state.replaces_late(state.job):
+        if not policy.replaces_late(self._state, state.job):
             return False
         if pending is None or not pending.has_machine:
             return True
         member = self._state.members.get(item.targets[0]) if item.targets else None
         is_check = bool(member and state.job.only_if and not pending.has_passed(member.node_id, item.due_cluster_us))
-        return is_check and self._state.may_check_early(state, pending.run_id)
+        return is_check and policy.may_check_early(self._state, state, pending.run_id)
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
         return state.revision == revision and state.epoch == epoch and tick_wall_us > state.cursor_wall_us
@@ -193,7 +194,7 @@ class Ticks:
                 continue
             self._context.open(execution)
             has_started = True
-            if item.trigger in CATCH_UP_TRIGGERS and not self._state.is_for_past(execution):
+            if item.trigger in CATCH_UP_TRIGGERS and not policy.is_for_past(self._state, execution):
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if has_started:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.outcomes import LATE_MAX
 from meshcron.core.catalog.secrets import sealed_for
+from meshcron.core.catalog.state import policy
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.effects import Publish, Send
 from meshcron.core.leader.losses import Losses
@@ -306,7 +307,7 @@ class Dispatch:
             start_id=self._start_of(execution.node_id),
             movable=self._is_movable(execution),
             reboots=job.reboots and not execution.is_check,
-            ends_at_shutdown=self._state.ends_at_shutdown(execution),
+            ends_at_shutdown=policy.ends_at_shutdown(self._state, execution),
             valid_until_cluster_us=self._losses.valid_until_us(execution, now) if may_start_later else 0,
             survives_sleep=bool(timeout_us) and self._losses.waits_for_sleep(execution),
         )

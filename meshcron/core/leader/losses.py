@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.stops import STOPPED
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.runner.reboots import not_returned
@@ -86,8 +87,8 @@ class Losses:
     def waits_for_sleep(self, execution: Execution) -> bool:
         """Whether an execution stays open while its machine is offline."""
         if self._sleepers is None:
-            self._sleepers = self._state.sleepers()
-        return execution.node_id in self._sleepers and self._state.may_sleep(execution)
+            self._sleepers = policy.sleepers(self._state)
+        return execution.node_id in self._sleepers and policy.may_sleep(self._state, execution)
 
     def members_changed(self) -> None:
         self._sleepers = None
@@ -172,7 +173,7 @@ class Losses:
 
         The machine reports that after its next boot. A run that would hold up other machines until then is given up.
         """
-        if execution.status is not Status.RUNNING or not self._state.ends_at_shutdown(execution):
+        if execution.status is not Status.RUNNING or not policy.ends_at_shutdown(self._state, execution):
             return False
         is_removed = silent_us == INDEFINITE_US
         return not (is_removed or self._availability.has_vanished(execution.node_id) or _holds_up_others(job))

@@ -14,6 +14,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from meshcron.core.catalog.notify.rules import wants
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.notice_queues import (
     BATCH_US,
     ERROR_CHARS_MAX,
@@ -251,7 +252,7 @@ class Notifier:
         own_us = now.boot_us - self._known.awake_boot_us
         return {
             node_id: own_us if node_id == self._node_id else self._ring.stable_us(node_id, now.boot_us)
-            for node_id in self._state.sleepers()
+            for node_id in policy.sleepers(self._state)
         }
 
     def _overdue_item(self, execution: Execution, now_us: int, awake_us: int) -> OverdueItem | None:

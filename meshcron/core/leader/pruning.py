@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.catalog.entry_context import Applied
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
@@ -76,7 +77,7 @@ class Pruning:
             before_us = self._clock.wall_us(turn.now) - state.job.history.days * DAY_US
             if surplus <= 0 and state.created_wall_us > before_us:
                 return
-            if uid not in self._in_flight and not state.open_ids and not self._state.is_busy(state):
+            if uid not in self._in_flight and not state.open_ids and not policy.is_busy(self._state, state):
                 surplus -= 1
                 self._in_flight.add(uid)
                 self._ledger.propose(entries.JobDelete(uid, state.revision), turn)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -35,7 +36,7 @@ class SleepWatch:
         failed = self._ring.failed.intersection(state.open_on).difference(state.asleep)
         heard = [
             (node_id, cluster_us - silent_us)
-            for node_id in (sorted(failed & state.sleepers()) if failed else ())
+            for node_id in (sorted(failed & policy.sleepers(state)) if failed else ())
             if (silent_us := self._availability.silent_us(node_id, now)) > self._stable_us
         ]
         awake = [

@@ -10,6 +10,7 @@ from meshcron.core.catalog.health import open_runs, outcomes
 from meshcron.core.catalog.health.alerts import OverdueAlerts
 from meshcron.core.catalog.health.lookup import current, judged_records, whole_record
 from meshcron.core.catalog.health.outcomes import Moment
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.health import Counting
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State, machine_tags
@@ -115,7 +116,7 @@ class HealthRecords:
         """Return the record without the problems that an execution has replaced. One that was killed did no work."""
         if final.status is Status.KILLED and self._state.judges_open_runs and not is_shutdown(final):
             return health
-        is_open = self._state.is_open(final.run_id)
+        is_open = policy.is_open(self._state, final.run_id)
         return outcomes.without_replaced(health, final, self._now, is_late=is_late, is_open=is_open)
 
     def _after_success(self, before: Health, final: Execution) -> Health:

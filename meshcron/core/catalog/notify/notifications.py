@@ -14,6 +14,7 @@ from meshcron.core.catalog.notify.machines import MachineReports
 from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.notify.run_results import Result, RunTracker
 from meshcron.core.catalog.notify.streaks import Streaks
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import json_text
 from meshcron.core.catalog.state.notice_queues import PROBLEM_EVENTS, QueuedNotice, is_unbatched, receivers_of
@@ -279,7 +280,7 @@ class Notifications:
             is_decisive = ended.job.last_status == Status.SUCCESS.value
         else:
             has_failed = final.run_failed or track.failed_run == final.run_id
-            is_decisive = not (has_failed or self._state.is_open(final.run_id))
+            is_decisive = not (has_failed or policy.is_open(self._state, final.run_id))
         if is_decisive or self._state.protocol < Change.WHOLE_RUNS:
             event_types.append("success")
         notify = self._notify_success if is_decisive else self._notify

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.notify.rules import problem_of
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
@@ -77,7 +78,7 @@ class RunTracker:
             final, uid = ended.final, ended.job.uid
             if not ended.had_problem or final.status is not Status.SUCCESS or uid in reported or final.run_id in found:
                 continue
-            if not state.is_open(final.run_id) and not has_problem(uid):
+            if not policy.is_open(state, final.run_id) and not has_problem(uid):
                 found[final.run_id] = Result(ended, True, "" if final.is_local else Status.SUCCESS.value)
                 reported.add(uid)
         return found
@@ -120,7 +121,7 @@ class RunTracker:
             run = run.add(final, is_missed=problem_of(final, state.protocol) == "missed", has_gaps=has_gaps)
 
         job = ended[0].job if ended else state.jobs.get(run.uid)
-        is_open = state.is_open(run.run_id)
+        is_open = policy.is_open(state, run.run_id)
         decisive = None if is_open else run.decisive(finals, has_gaps=has_gaps)
         result = None
         if job and decisive:

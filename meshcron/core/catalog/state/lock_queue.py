@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.model import Execution, Job
@@ -14,7 +15,7 @@ WAITING_MAX = 100
 
 def waiting_runs(state: State, uid: int, *, is_past: bool = False) -> int:
     """Count the runs of a job that wait for its lock or for its current run to finish."""
-    return sum(run.is_queued and state.is_for_past(run) == is_past for run in state.waiting_for(uid))
+    return sum(run.is_queued and policy.is_for_past(state, run) == is_past for run in state.waiting_for(uid))
 
 
 def may_queue(state: State, job: JobState, kind: str, *, is_past: bool = False) -> bool:
@@ -31,19 +32,19 @@ def may_queue(state: State, job: JobState, kind: str, *, is_past: bool = False) 
 def is_busy_with_past(state: State, job: JobState) -> bool:
     """Whether runs for past times, and no others, are in the way of a job's next run."""
     runs = _in_the_way(state, job) if state.protocol >= Change.PAST_RUNS else []
-    return bool(runs) and all(map(state.is_for_past, runs))
+    return bool(runs) and all(policy.is_for_past(state, run) for run in runs)
 
 
 def is_delayed_by_past(state: State, job: JobState) -> bool:
     """Whether a run that is in the way of a job's next run is for a past time, or has had to wait for one."""
     runs = _in_the_way(state, job) if state.protocol >= Change.PAST_RUNS else []
     followed = filter(None, (state.progress.get(run.run_id) for run in runs))
-    return any(map(state.is_for_past, runs)) or any(progress.is_delayed for progress in followed)
+    return any(policy.is_for_past(state, run) for run in runs) or any(progress.is_delayed for progress in followed)
 
 
 def _in_the_way(state: State, job: JobState) -> list[Execution | WaitingRun]:
     waiting = (run for run in state.waiting_for(job.uid) if run.is_retry or run.is_rollout_step)
-    return [*(state.open[id_] for id_ in state.in_the_way(job)), *waiting]
+    return [*(state.open[id_] for id_ in policy.in_the_way(state, job)), *waiting]
 
 
 def is_contended(state: State, job: Job) -> bool:

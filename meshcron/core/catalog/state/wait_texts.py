@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, sleeping_holders
+from meshcron.core.catalog.state.state import State
 from meshcron.domain.health import STILL_RUNNING, Obstacle
 from meshcron.domain.model import AWAITS_AGENT, Execution, Status
 from meshcron.domain.parents import stop_of
@@ -35,7 +36,7 @@ def wait_reasons(state: State, uid: int) -> dict[str, str]:
     if job is None or uid not in state.pending:
         return {}
     running = {execution.run_id for execution in map(state.open.__getitem__, job.open_ids) if not execution.is_check}
-    holder, is_holder_asleep = holder_text(state, job.job.lock), bool(sleeping_holders(state, job.job.lock))
+    holder, is_holder_asleep = holder_text(state, job.job.lock), bool(policy.sleeping_holders(state, job.job.lock))
     found: dict[str, str] = {}
     for run in sorted(state.waiting_for(uid), key=lambda run: (run.scheduled_wall_us, run.run_id)):
         has_no_machine = not (run.has_machine or run.is_checking or run.run_id in state.locks.runs)
@@ -73,7 +74,7 @@ def _open_execution(state: State, job: JobState, node_id: str) -> Obstacle | Non
     for execution in sorted((state.open[id_] for id_ in job.open_ids), key=rank):
         if not _is_in_the_way(state, job, execution, node_id):
             continue
-        if state.is_asleep(execution):
+        if policy.is_asleep(state, execution):
             return Obstacle(f"asleep on {execution.agent}", execution.run_id, execution.scheduled_wall_us)
         if execution.status is Status.RUNNING:
             return Obstacle(STILL_RUNNING + execution.agent, execution.run_id, execution.scheduled_wall_us)
@@ -88,7 +89,7 @@ def _is_in_the_way(state: State, job: JobState, execution: Execution, node_id: s
     # That is not so if web1 has started it by itself (standalone), or if it does not count for `concurrency`.
     if job.job.concurrency == "allow" or execution.is_local:
         return False
-    return execution.id in state.in_the_way(job)
+    return execution.id in policy.in_the_way(state, job)
 
 
 def _waiting_run(state: State, job: JobState, node_id: str) -> Obstacle | None:
@@ -133,16 +134,16 @@ def sleep_reason(state: State, execution: Execution) -> str:
     """Return how a sleeping machine holds up an unfinished execution: its own, or one that has its lock."""
     if not state.asleep or execution.status.final:
         return ""
-    if execution.id in state.open and state.is_asleep(execution):
+    if execution.id in state.open and policy.is_asleep(state, execution):
         return sleep_words([execution.agent])
     lock = execution.reason.removeprefix(WAITING_FOR_LOCK) if execution.reason.startswith(WAITING_FOR_LOCK) else ""
-    return f"{execution.reason}, held by {holder_text(state, lock)}" if sleeping_holders(state, lock) else ""
+    return f"{execution.reason}, held by {holder_text(state, lock)}" if policy.sleeping_holders(state, lock) else ""
 
 
 def used_by(state: State, name: str) -> str:
     """Name the runs that keep the machine with this name in use, such as `backup on laptop`; "" if none does."""
     member = next((member for member in state.members.values() if member.name == name), None)
-    return awaited_text(state, state.awaited_uses(member)) if member else ""
+    return awaited_text(state, policy.awaited_uses(state, member)) if member else ""
 
 
 def uses_text(state: State, uses: Iterable[Execution]) -> str:
@@ -155,7 +156,8 @@ def awaited_text(state: State, uses: Sequence[Execution]) -> str:
     """Like `uses_text`, with the remedy if the wait is for a `@reboot` job, which may never end."""
     text = uses_text(state, uses)
     endless = next(
-        (execution for execution in uses if execution.uid in state.jobs and state.ends_at_shutdown(execution)), None
+        (execution for execution in uses if execution.uid in state.jobs and policy.ends_at_shutdown(state, execution)),
+        None,
     )
     if endless is None:
         return text
@@ -174,7 +176,7 @@ def holder_text(state: State, lock: str) -> str:
     where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} agents"
     name = state.job_name(holder.uid) or "a deleted job"
     text = f"{name} on {where}" if where else name
-    if not (asleep := sleeping_holders(state, lock)):
+    if not (asleep := policy.sleeping_holders(state, lock)):
         return text
     who = "which is asleep" if len(node_ids) == 1 else f"and {sleep_words({execution.agent for execution in asleep})}"
     return f"{text}, {who} ({RELEASE_LOCK}{asleep[0].public_id})"

@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.stops import STOPPED
 from meshcron.core.catalog.waiting.store import WaitingStore, never_started, not_caught_up, ready_reason
@@ -44,7 +45,7 @@ class Checks:
         if execution.is_check:
             return self._checked(execution, item, cluster_us)
         state = self._state.jobs.get(execution.uid)
-        if execution.stop and never_started(item) and execution.node_id in self._state.sleepers():
+        if execution.stop and never_started(item) and execution.node_id in policy.sleepers(self._state):
             return replace(item, reason=STOPPED)  # the order expired before the stop arrived, and nobody misses it
         if state is None or execution.stop or execution.status is not Status.ARMED:
             return item

@@ -1,10 +1,11 @@
-"""Decides which machines are drained: they get no new runs, so that their use ends (`State.uses_of`).
+"""Decides which machines are drained: they get no new runs, so that their use ends (`policy.uses_of`).
 
 The leader and the catalog both apply these rules, because a run and a reboot may be proposed at the same time.
 """
 
 from __future__ import annotations
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.state.wait_texts import awaited_text
@@ -51,7 +52,7 @@ def in_use_by(state: State, job: JobState, member: Member | None) -> list[Execut
     """Return the executions that a job would interrupt by rebooting a machine now."""
     if member is None or not job.job.reboots or state.protocol < Change.DRAINS:
         return []
-    return state.awaited_uses(member, except_uid=job.uid)
+    return policy.awaited_uses(state, member, except_uid=job.uid)
 
 
 def reboot_waits_for(state: State, job: JobState, run: WaitingRun, member: Member | None, cluster_us: int) -> str:

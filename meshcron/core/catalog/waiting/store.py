@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from itertools import filterfalse
-
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.state.wait_texts import uses_text
@@ -191,7 +190,7 @@ class WaitingStore:
     def retry_after_boot(self, state: JobState, failed: Execution, due_us: int) -> None:
         """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock."""
         retry = replace(self._next_attempt(failed), trigger="retry", due_cluster_us=due_us)
-        self.hold(state, retry, not_before_us=due_us, excused_us=self._state.boot_grace_us(failed.node_id))
+        self.hold(state, retry, not_before_us=due_us, excused_us=policy.boot_grace_us(self._state, failed.node_id))
 
     def _waiting_run(self, execution: Execution, reason: str) -> WaitingRun:
         due_us = self._counts_from(execution)
@@ -260,7 +259,7 @@ class WaitingStore:
     def _is_limited(self, run: WaitingRun) -> bool:
         """Whether an execution counts as waiting. It does not if it is about to start, or only waits for the rest of a
         rollout that has begun. A run for a past time never does, so it neither supersedes a run nor is superseded."""
-        if self._state.is_for_past(run):
+        if policy.is_for_past(self._state, run):
             return False
         is_next = run.awaits_only_rollout if self._state.has_one_waiting_model else run.is_rollout_step
         return not (run.passed_us or run.draining_us) and not (is_next and self._state.active_us(run.run_id))
@@ -314,7 +313,8 @@ class WaitingStore:
         found = (
             run for run in self._state.waiting_for(state.uid) if run.is_triggered and run.catches_up and run.reason
         )
-        waiting = sorted(filterfalse(self._state.is_for_past, found), key=lambda run: (run.due_cluster_us, run.index))
+        live = [run for run in found if not policy.is_for_past(self._state, run)]
+        waiting = sorted(live, key=lambda run: (run.due_cluster_us, run.index))
         keep, reason = _kept(state.job)
         for run in [run for run in waiting if run.node_id == node_ids][: -keep - 1] or waiting[:-TICKS_MAX]:
             self._skip(state, run, _crowded_out(run, reason))
@@ -426,14 +426,14 @@ class WaitingStore:
         return (
             may_wait
             and _may_repeat(state.job, unstarted, item)
-            and unstarted.node_id in self._state.sleepers()
+            and unstarted.node_id in policy.sleepers(self._state)
             and not self._outdated(state, unstarted, cluster_us)
         )
 
     def _outdated(self, state: JobState, unstarted: Execution, cluster_us: int) -> str:
         """Return why it is too late to order an execution again; "" if it is not."""
         is_limited = state.job.catch_up == "latest" and unstarted.trigger in CATCH_UP_TRIGGERS
-        is_limited = is_limited and not self._state.is_for_past(unstarted)
+        is_limited = is_limited and not policy.is_for_past(self._state, unstarted)
         is_replaced = is_limited and self._has_later_run(state, unstarted)
         if is_replaced and self._is_done_elsewhere(state, unstarted):
             return REPLACED

@@ -7,8 +7,9 @@ from collections.abc import Callable, Container, Iterable, Mapping
 
 from msgspec.structs import replace
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, sleeping_holders
+from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.logical_times import with_logical_time
@@ -228,7 +229,7 @@ class IntentBuilder:
         Otherwise a laptop that falls asleep during a run would queue every run of the night behind it. `named` has the
         node ids of the machines, if the job's tags do not select them.
         """
-        is_held = trigger in CATCH_UP_TRIGGERS and sleeping_holders(self._state, state.job.lock)
+        is_held = trigger in CATCH_UP_TRIGGERS and policy.sleeping_holders(self._state, state.job.lock)
         if not is_held or state.job.wake or not may_run(self._state, state):
             return False
         paused = self._paused(self._clock.wall_us(now))
@@ -325,7 +326,7 @@ class IntentBuilder:
         """
         run = self._state.waiting.get(pending_key)
         late = self._state.late.get(run.subject_id) if run else None
-        if late is None or self._state.ends_at_shutdown(late.lost):
+        if late is None or policy.ends_at_shutdown(self._state, late.lost):
             return None
         has_failed = any(candidate.failed for candidate in self._alone(late.lost.node_id))
         return self._other(state, late.run_id, late.lost.node_id, paused) if has_failed else None

@@ -11,6 +11,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.lock_queue import (
     WAITING_MAX,
@@ -44,7 +45,7 @@ def may_run(state: State, job: JobState) -> bool:
 
     A run that replaces another only when its conditions hold starts to wait for them at once.
     """
-    return job.job.concurrency == "allow" or state.replaces_late(job.job) or not state.is_busy(job)
+    return job.job.concurrency == "allow" or policy.replaces_late(state, job.job) or not policy.is_busy(state, job)
 
 
 def may_arm(state: State, job: JobState) -> bool:
@@ -60,18 +61,18 @@ def apply_policy(state: State, job: JobState, *, is_past: bool = False) -> RunDe
 
     A run for a past time replaces nothing. It is not the overlap that a user has chosen to skip, so a skip is missed.
     """
-    if may_arm(state, job) or state.replaces_late(job.job):
+    if may_arm(state, job) or policy.replaces_late(state, job.job):
         return RunDecision("run")
-    policy, has_past_runs = job.job.concurrency, state.protocol >= Change.PAST_RUNS
-    kind: Literal["queued", "replace", "lock"] = "replace" if policy == "replace" and not is_past else "queued"
-    reason = LOCK_WAITING if policy == "allow" else OVERLAP_WAITING
+    concurrency, has_past_runs = job.job.concurrency, state.protocol >= Change.PAST_RUNS
+    kind: Literal["queued", "replace", "lock"] = "replace" if concurrency == "replace" and not is_past else "queued"
+    reason = LOCK_WAITING if concurrency == "allow" else OVERLAP_WAITING
     if may_run(state, job):
         kind = "lock"
-    elif policy == "forbid" and not (is_past and has_past_runs) and not is_busy_with_past(state, job):
+    elif concurrency == "forbid" and not (is_past and has_past_runs) and not is_busy_with_past(state, job):
         reason = OVERLAP
     if reason != OVERLAP and may_queue(state, job, kind, is_past=is_past):
         return RunDecision(kind)
-    is_missed = (is_past and has_past_runs) or (policy != "allow" and is_delayed_by_past(state, job))
+    is_missed = (is_past and has_past_runs) or (concurrency != "allow" and is_delayed_by_past(state, job))
     return RunDecision("skip", DELAYED_BY_PAST if is_missed else reason)
 
 

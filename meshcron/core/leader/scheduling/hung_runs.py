@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from meshcron.core.catalog.health.open_runs import began_wall_us, running
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.leader.scheduling.counted_times import CountedTimes
 from meshcron.core.shared import Shared
@@ -74,7 +75,7 @@ class HungRuns:
 
     def _has_reported(self, execution: Execution, now: Instant) -> bool:
         """Whether an execution's machine has been online for long enough to report its end."""
-        if self._state.is_asleep(execution):
+        if policy.is_asleep(self._state, execution):
             return False
         node_id = execution.node_id
         return node_id == self._node_id or self._ring.stable_us(node_id, now.boot_us) >= self._settle_us

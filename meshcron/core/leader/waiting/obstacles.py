@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.drains import hold_reason, reboot_waits_for
@@ -331,12 +332,12 @@ class Obstacles:
 
     def _overlap(self, state: JobState, run: WaitingRun) -> Obstacle | None:
         if run.has_machine:
-            overlaps = self._state.overlaps(state, run)
+            overlaps = policy.overlaps(self._state, state, run)
         elif run.is_retry:
-            overlaps = self._state.blocks_retry(state, run) and state.job.concurrency != "allow"
+            overlaps = policy.blocks_retry(self._state, state, run) and state.job.concurrency != "allow"
         else:
             overlaps = not may_run(self._state, state)
-            overlaps |= self._state.is_for_past(run) and self._gives_way(run)
+            overlaps |= policy.is_for_past(self._state, run) and self._gives_way(run)
         if not overlaps:
             return None
         self.reviews.hold(run.uid, run.key)
@@ -348,7 +349,7 @@ class Obstacles:
         return self._state.has_queued("replace", past.uid) or (live is not past and live.reason == WAITING_FOR_PREVIOUS)
 
     def _lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
-        if (not run.has_machine and self._state.replaces_late(state.job)) or self.locks.promise(state, run):
+        if (not run.has_machine and policy.replaces_late(self._state, state.job)) or self.locks.promise(state, run):
             return None
         self.locks.wait(state.job.lock, run.key)
         return Obstacle(WAITING_FOR_LOCK + state.job.lock)

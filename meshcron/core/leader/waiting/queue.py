@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.job_guard import JobGuard
@@ -119,7 +120,7 @@ class WaitingRuns:
         """Start the next machines of each rollout. All runs that are due must have been looked at."""
         rollouts, most = self._obstacles.rollouts, len(found) + REVIEWS_PER_TURN
         for state in rollouts.jobs(undecided):
-            free = self._state.free_rollout_steps(state)
+            free = policy.free_rollout_steps(self._state, state)
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
                 decisions = self._decide_run(state, run, now, is_next=True)
                 found += [(run.uid, decision) for decision in decisions]

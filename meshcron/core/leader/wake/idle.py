@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.effects import Send
 from meshcron.core.leader.job_guard import JobGuard
@@ -74,7 +75,7 @@ class IdleWatch:
     def _is_held(self, candidate: Candidate, member: Member, now: Instant) -> bool:
         """Whether a machine is in use, is paused, or has a vote that the cluster may need."""
         is_paused = self._intents.quiet.of_machine(candidate, self._clock.wall_us(now))
-        return bool(member.voter or is_paused or self._state.uses_of(member))
+        return bool(member.voter or is_paused or policy.uses_of(self._state, member))
 
     def _is_due(self, candidate: Candidate, member: Member, within_us: int, now: Instant) -> bool:
         """Whether a run that would use a machine is waiting, or is due within `within_us`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from meshcron.core.catalog.state import policy
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED, SLEPT_TOO_LONG
 from meshcron.formats import entries
@@ -166,4 +167,4 @@ def test_a_pause_ignores_a_running_reboot_job_once_it_is_never_overdue(protocol,
     assert book.state.used_by(HOST) == before
     book.put(schedule=schedule, overdue_after_us=INDEFINITE_US)
     assert book.state.used_by(HOST) == after
-    assert book.state.uses_of(member(1)) == [execution]  # `when_idle` must not suspend the machine
+    assert policy.uses_of(book.state, member(1)) == [execution]  # `when_idle` must not suspend the machine

@@ -1,7 +1,8 @@
-"""`State.uses_of` lists the runs that are using a machine."""
+"""`policy.uses_of` lists the runs that are using a machine."""
 
 from __future__ import annotations
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.wait_texts import uses_text
 from meshcron.formats import entries
 from tests.unit.core.book import Book
@@ -11,7 +12,7 @@ LAPTOP, NAS, OTHER = (member(number).name for number in (1, 2, 3))
 
 
 def users(book: Book, **how: int) -> list[str]:
-    return [uses_text(book.state, book.state.uses_of(member(number), **how)) for number in (1, 2, 3)]
+    return [uses_text(book.state, policy.uses_of(book.state, member(number), **how)) for number in (1, 2, 3)]
 
 
 def waiting_backup(**fields: object) -> Book:

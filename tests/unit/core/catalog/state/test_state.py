@@ -6,6 +6,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from meshcron.core.catalog.state import policy
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.model import Token
 from meshcron.formats import entries
@@ -127,13 +128,13 @@ def test_a_job_counts_as_busy_while_it_runs_or_waits_for_a_retry(book: Book, ret
     """A run that is only queued, and has not started, does not make its job busy."""
     book.put(retries=retries, concurrency="queue")
     job = book.state.jobs[book.uid()]
-    assert not book.state.is_busy(job)
+    assert not policy.is_busy(book.state, job)
     execution = book.launch(1).opened[0]
-    assert book.state.is_busy(job)
+    assert policy.is_busy(book.state, job)
     book.end(execution, success=False)
-    assert book.state.is_busy(job) == bool(retries)
+    assert policy.is_busy(book.state, job) == bool(retries)
     book.queue(2)
-    assert book.state.is_busy(job) == bool(retries)
+    assert policy.is_busy(book.state, job) == bool(retries)
 
 
 # ---- tokens
