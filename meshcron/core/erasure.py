@@ -29,7 +29,7 @@ class Erasure:
         """
         self._state = state
         self._erase = erase
-        candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)
+        candidates = (row for row in log if row.index <= state.applied.index and b"receiver" in row.body)
         self._last_index = max(
             (row.index for row in candidates if _is_plain(protocol_schema.decode(row.body))), default=0
         )

@@ -185,7 +185,7 @@ def _cleanup(context: Context, agent: Agent, processes: Processes) -> Cleanup:
         context.store.tables.execution_by_id,
         is_replica=lambda: agent.is_replica,
         recovered_wall_us=lambda: agent.state.unknown_until_us(uid=0),
-        is_unrecorded=lambda id_: agent.standalone.may_lack_record(id_, agent.state.applied[0] * agent.is_replica),
+        is_unrecorded=lambda id_: agent.standalone.may_lack_record(id_, agent.state.applied.index * agent.is_replica),
         orphan_age_us=context.config.output_orphan_age_us,
         total_bytes_max=context.config.output_total_max_bytes,
         wall_clock_us=wall_clock_us,

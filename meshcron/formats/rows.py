@@ -22,6 +22,14 @@ class LogRow(Struct, frozen=True, array_like=True):
     body: bytes
 
 
+class LogPosition(Struct, frozen=True):
+    """Identifies an entry of the replicated log. `crc` is chained over all earlier entries."""
+
+    index: int = 0
+    term: int = 0
+    crc: int = 0
+
+
 class LogCut(Struct, frozen=True):
     """Compact the log: delete the entries up to and including `index`, which have already been applied."""
 

@@ -202,7 +202,7 @@ class Driver:
         """Starts the `when_idle` command, and returns at once."""
         self.on_suspect: Callable[[Suspect], None] = lambda _: None
         """Records the job on which the agent is about to stop."""
-        self.index_on_disk = agent.state.applied[0]
+        self.index_on_disk = agent.state.applied.index
         """The index of the last log entry whose effects are visible to readers of the database."""
         self._held: deque[Effect] = deque()
         self._proposals: dict[str, asyncio.Future[object]] = {}

@@ -44,6 +44,7 @@ from meshcron.errors import (
     UnknownJob,
 )
 from meshcron.formats.containers import REQUEST_SECONDS, MachineContainers
+from meshcron.formats.rows import LogPosition
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.sources import (
     CatalogSource,
@@ -91,7 +92,7 @@ class Service:
         self._read_output = read_output
         self._containers = containers
         self._names: list[str] = []
-        self._names_at = (0, 0, 0)
+        self._names_at = LogPosition()
         """The last applied entry when the names were checked."""
 
     # writes
@@ -328,7 +329,7 @@ class Service:
 
     def index(self) -> int:
         """The index of the last entry applied in memory. Jobs, tokens and `run_goes_on` reflect this index."""
-        return self.catalog.applied[0]
+        return self.catalog.applied.index
 
     def history(self, *, filters: Mapping[str, object], offset: int = 0, limit: int = 100) -> list[Execution]:
         """Executions of all jobs, newest first; `filters`: uid, agent, status, since_wall_us, until_wall_us."""

@@ -18,6 +18,7 @@ from meshcron.domain.standalone import Holder, LocalJob
 from meshcron.domain.suspensions import Suspension
 from meshcron.formats.audit import Record
 from meshcron.formats.pending import Join, WaitingRun
+from meshcron.formats.rows import LogPosition
 from meshcron.service.cluster_views import AgentView, MemberView
 
 
@@ -127,8 +128,8 @@ class CatalogSource(Protocol):
     """The committed state of jobs, tokens and members, held in memory by the core. The service only reads it."""
 
     @property
-    def applied(self) -> tuple[int, int, int]:
-        """Index, term and chain CRC of the last applied entry."""
+    def applied(self) -> LogPosition:
+        """The last applied entry."""
 
     @property
     def open(self) -> Mapping[str, Execution]:

@@ -509,7 +509,7 @@ def check(world: Cluster) -> None:
 def _all_written(world: Cluster) -> bool:
     """Whether every disk has the last entry that its agent applied. Paused jobs still get a record for each tick."""
     holders = [host for host in world.hosts if host.is_up and host.agent.is_replica]
-    return all(applied_on(host.disk) == host.agent.state.applied[0] for host in holders)
+    return all(applied_on(host.disk) == host.agent.state.applied.index for host in holders)
 
 
 def _all_notified(world: Cluster) -> bool:

@@ -254,7 +254,7 @@ def log_at_protocol(seed, protocol):
 
 def whole_log(leader):
     """Return all entries that a leader has applied. Its log must not have been compacted."""
-    return [entries.decode(leader.disk.log[at].body) for at in range(1, leader.agent.state.applied[0] + 1)]
+    return [entries.decode(leader.disk.log[at].body) for at in range(1, leader.agent.state.applied.index + 1)]
 
 
 def combined(seeds):

@@ -156,7 +156,7 @@ class Operator:
             return
         home, name = self.home, work.job.name
         saw_overdue = bool(home.status(name).overdue_wall_us)
-        mark = Mark("", "operator", 0, 0, index=led(self.world).agent.state.applied[0])
+        mark = Mark("", "operator", 0, 0, index=led(self.world).agent.state.applied.index)
         work.acknowledgments.append(Acknowledgment(home.now, saw_overdue, home.verdicts.alerted_units(name)))
         self._edit(work, metadata=with_seen(work.job, mark).metadata)
         self.world.happened["overdue job acknowledged" if saw_overdue else "failure acknowledged"] += 1

@@ -201,11 +201,11 @@ def check_logs(hosts: list[Host]) -> None:
 def check_replay(leader: Host) -> None:
     """5: applying the log again gives the same state. Checked only if the log is complete."""
     state, disk = leader.agent.state, leader.disk
-    if 1 not in disk.log or not state.applied[0]:
+    if 1 not in disk.log or not state.applied.index:
         return
     empty = type(disk)().load()
     catalog = Catalog(fresh := State.load(empty))
-    for index in range(1, state.applied[0] + 1):
+    for index in range(1, state.applied.index + 1):
         row = disk.log[index]
         catalog.apply(Committed(index, row.term, row.crc, entries.decode(row.body)))
     other = differing_fields(fresh, state)

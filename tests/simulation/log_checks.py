@@ -11,7 +11,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.formats import entries
-from meshcron.formats.rows import MetaRow
+from meshcron.formats.rows import LogPosition, MetaRow
 from tests.simulation.world import Disk
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class LogChecks:
     def __init__(self, world: Cluster) -> None:
         self._world = world
         self.leaders: dict[tuple[str, int, int], str] = {}
-        self.committed: dict[tuple[str, int, int], tuple[int, int]] = {}
+        self.committed: dict[tuple[str, int, int], LogPosition] = {}
         """The term and CRC of each applied entry, by cluster, generation and index."""
         self.digests: dict[tuple[str, int, int], int] = {}
         """The digest of the rows at each entry, from the first agent that applied it."""
@@ -95,24 +95,24 @@ class LogChecks:
                 self._check_rosters(raft, host.checked_roster)
                 host.checked_roster = raft.term, raft.rosters[-1][0]
         applied = agent.state.applied
-        if applied[0] != host.checked_index and life[0]:
-            host.checked_index = applied[0]
+        if applied.index != host.checked_index and life[0]:
+            host.checked_index = applied.index
             world.write_checks.check_read(host)
-            first = applied[0] > self.newest.get(life, 0)
-            known = self.committed.setdefault((*life, applied[0]), applied[1:])
+            first = applied.index > self.newest.get(life, 0)
+            known = self.committed.setdefault((*life, applied.index), applied)
             if first:
-                self.newest[life] = applied[0]
+                self.newest[life] = applied.index
                 self._watch_state(agent)
             world.intended.update(agent.state.open)
-            assert known == applied[1:], f"4: entry {applied[0]} was committed twice, differently"
-            digest = agent.digest.at(applied[0])
-            same = not digest or self.digests.setdefault((*life, applied[0]), digest) == digest
-            assert same or world.differ, f"5: entry {applied[0]} came to other rows on {host.name}"
+            assert known == applied, f"4: entry {applied.index} was committed twice, differently"
+            digest = agent.digest.at(applied.index)
+            same = not digest or self.digests.setdefault((*life, applied.index), digest) == digest
+            assert same or world.differ, f"5: entry {applied.index} came to other rows on {host.name}"
             agent.check()
             if host.uses_etcd:
                 self._check_stored(agent)
             elif agent.ledger.leads:
-                self._check_copies(agent, *applied[:2])
+                self._check_copies(agent, applied.index, applied.term)
         if agent.ledger.commit_index > host.checked_commit:
             if agent.ledger.leads and not host.uses_etcd:
                 self._check_copies(agent, agent.ledger.commit_index, agent.ledger.term)
@@ -156,7 +156,7 @@ class LogChecks:
     def check_samples(self) -> None:
         """The periodic check: each log agrees with all entries seen so far, and each state follows from its log."""
         holders = [(host, host.agent) for host in self._world.hosts if host.is_up and host.agent.is_replica]
-        for host, agent in sorted(holders, key=lambda one: one[1].state.applied[0]):
+        for host, agent in sorted(holders, key=lambda one: one[1].state.applied.index):
             life, rows = (agent.cluster, agent.generation), host.disk.log
             for index in range(max(1, host.disk.last_index - SAMPLED_ENTRIES), host.disk.last_index + 1):
                 if index in rows:
@@ -172,13 +172,13 @@ class LogChecks:
         if life not in self.folds:
             return
         catalog, ours = self.folds[life]
-        if not log.base_index <= ours.applied[0] <= state.applied[0]:
+        if not log.base_index <= ours.applied.index <= state.applied.index:
             return
-        for index in range(ours.applied[0] + 1, state.applied[0] + 1):
+        for index in range(ours.applied.index + 1, state.applied.index + 1):
             row = log.row(index)
             catalog.apply(Committed(index, row.term, row.crc, entries.decode(row.body)))
         other = differing_fields(ours, state)
-        assert not other or self._world.differ, f"5: up to entry {state.applied[0]} the log comes to other {other}"
+        assert not other or self._world.differ, f"5: up to entry {state.applied.index} the log comes to other {other}"
 
     def _check_copies(self, agent: Agent, index: int, term: int) -> None:
         """4: an entry that a leader has committed or acted on is on a majority of disks at this moment."""
@@ -194,7 +194,8 @@ class LogChecks:
         """4: on etcd, every entry that an agent applies was committed in etcd. A recovery is exempt: it applies the
         log of its own disk, and then writes the result to etcd."""
         assert self._world.etcd is not None
-        stored = (
-            self._world.etcd.has_stored(agent.state.cluster, *agent.state.applied) or agent.leadership.is_recovering()
+        applied = agent.state.applied
+        is_stored = self._world.etcd.has_stored(agent.state.cluster, applied.index, applied.term, applied.crc)
+        assert is_stored or agent.leadership.is_recovering(), (
+            f"4: entry {applied.index} is applied, but etcd never had it"
         )
-        assert stored, f"4: entry {agent.state.applied[0]} is applied, but etcd never had it"

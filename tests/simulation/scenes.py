@@ -131,7 +131,7 @@ def at_end(world: Cluster, *, restart: bool = True) -> None:
     for host in world.hosts:
         if host.is_up and host.agent.is_replica and host.agent.cluster == leader.agent.cluster:
             theirs = host.agent.state
-            assert theirs.applied[0] >= state.applied[0] - 5, f"{host.name} lags\n{world.describe()}"
+            assert theirs.applied.index >= state.applied.index - 5, f"{host.name} lags\n{world.describe()}"
             if theirs.applied == state.applied:
                 other = differing_fields(theirs, state)
                 assert not other, f"5: {other} of {host.name} differ"

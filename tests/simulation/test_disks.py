@@ -105,7 +105,7 @@ def test_a_follower_far_behind_gets_a_snapshot() -> None:
         world.run_for(3)
         assert sent == [lagging.node_id], "the follower gets nothing after its snapshot but another one"
         ours, theirs = led(world).agent.state, lagging.agent.state
-        assert theirs.applied[0] >= ours.applied[0] - 3, "the follower gets nothing after its snapshot"
+        assert theirs.applied.index >= ours.applied.index - 3, "the follower gets nothing after its snapshot"
         lagging.crash()
         lagging.start()
         at_end(world)
@@ -131,7 +131,8 @@ def test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one() 
         assert lost == [lagging]
         lagging.start()
         world.run_for(4)
-        assert lagging.agent.state.applied[0] >= led(world).agent.state.applied[0] - 3, "the follower gets nothing"
+        leader_index = led(world).agent.state.applied.index
+        assert lagging.agent.state.applied.index >= leader_index - 3, "the follower gets nothing"
         at_end(world)
 
 
@@ -154,7 +155,8 @@ def test_a_follower_that_installs_a_snapshot_too_slowly_gets_a_second_snapshot()
         world.heal()
         world.run_for(24)
         assert len(sent) > 1
-        assert lagging.agent.state.applied[0] >= led(world).agent.state.applied[0] - 3, world.describe()
+        leader_index = led(world).agent.state.applied.index
+        assert lagging.agent.state.applied.index >= leader_index - 3, world.describe()
         at_end(world)
 
 

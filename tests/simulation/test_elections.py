@@ -45,7 +45,7 @@ from meshcron.domain.model import Instant, Member
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Vote, VoteReply
-from meshcron.formats.rows import LogRow, Row
+from meshcron.formats.rows import LogPosition, LogRow, Row
 from tests.simulation.world import Disk
 
 DATA = Path(__file__).parent / "data"
@@ -102,7 +102,7 @@ class Bench:
             node.name,
             LAN,
             loaded,
-            (0, 0, CHAIN_START),
+            LogPosition(0, 0, CHAIN_START),
             priority_of=lambda name: self.priorities.get(name, 100),
             mark_cluster_us=lambda: 0,
         )

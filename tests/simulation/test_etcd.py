@@ -364,7 +364,7 @@ def test_an_outdated_agent_learns_from_heartbeats_that_etcd_was_restored_from_a_
     stale.start()
     world.hold = lambda _source, target, message: target is stale and isinstance(message, ledger_messages.Append)
     world.run_for(4)
-    assert stale.agent.state.applied[0] <= backup.values["head"].index  # type: ignore[union-attr]
+    assert stale.agent.state.applied.index <= backup.values["head"].index  # type: ignore[union-attr]
     etcd.restore(backup)
     etcd.cut_off.remove(stale)
     assert stays_leaderless(world, CLOSED_S), "an agent leads on a restored etcd"

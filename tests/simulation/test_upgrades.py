@@ -129,7 +129,7 @@ def test_an_old_build_refuses_to_start_after_the_protocol_was_raised() -> None:
         back.start()
     assert back.disk.load() == before
     world.run_for(5)
-    assert led(world).agent.state.applied[0] > int(before.meta["applied"].split()[0])
+    assert led(world).agent.state.applied.index > int(before.meta["applied"].split()[0])
     install(back, NextAgent)
     at_end(world)
 

@@ -74,5 +74,5 @@ class WriteChecks:
         once a disk was rolled back, because such an agent cannot be trusted."""
         agent = host.agent
         least = self.answered.get((agent.cluster, agent.generation, host.node_id), 0)
-        here = agent.state.applied[0]
+        here = agent.state.applied.index
         assert here >= least or self._world.rolled_back, f"14: {host.name} reads {here}, and has answered for {least}"

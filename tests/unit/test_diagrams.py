@@ -7,7 +7,7 @@ import pytest
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.timing import LAN
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
-from meshcron.formats.rows import BallotRow
+from meshcron.formats.rows import BallotRow, LogPosition
 from tests.manual import diagrams
 
 
@@ -45,7 +45,7 @@ def test_every_state_in_a_diagram_is_reachable() -> None:
 def test_an_illegal_raft_role_change_raises_an_assertion_error() -> None:
     """A follower cannot become the leader without being a candidate. Crashing the agent is safer than risking a second
     leader."""
-    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(0, ""), [], (0, 0, 0))
+    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(0, ""), [], LogPosition())
     raft.become("follower")
     with pytest.raises(AssertionError, match="follower becomes leader"):
         raft.become("leader")

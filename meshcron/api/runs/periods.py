@@ -72,10 +72,14 @@ def _time_json(time: PastTime) -> PastTimeJson:
         "logical_time": time.logical_text,
         "state": time.state,
         "succeeded": time.has_success,
-        "repeats": [{"job": job, "run_id": run, "only_failed": only} for job, (run, only) in time.repeats.items()],
+        "repeats": [
+            {"job": job, "run_id": repeat.run_id, "only_failed": repeat.only_failed}
+            for job, repeat in time.repeats.items()
+        ],
     }
-    for job, (at_us, only) in time.missing.items():
-        shown.setdefault("missing", []).append({"job": job, "at": instant_text(at_us), "only_failed": only})
+    for job, missing in time.missing.items():
+        item: MissingJson = {"job": job, "at": instant_text(missing.at_us), "only_failed": missing.has_yet_to_succeed}
+        shown.setdefault("missing", []).append(item)
     if time.is_rescheduled:
         shown["rescheduled"] = True
     if time.history_from_us:

@@ -13,7 +13,7 @@ from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_responses
 from meshcron.core.catalog.state.meta_rows import ORIGIN, ROLLBACK, json_text, resource_key
-from meshcron.core.catalog.state.state import LoggedClock
+from meshcron.core.catalog.state.state import LoggedClock, Recovery
 from meshcron.core.ledger_traits import TRAITS
 from meshcron.domain.invitations import invitation_of
 from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Member, Resource, Status, Token
@@ -98,7 +98,8 @@ class Cluster:
         if self._state.rollback:  # its warning is about another generation, and its period is within this one
             self._state.rollback = None
             self._context.rows.append(Drop("meta", (ROLLBACK,)))
-        self._state.recovered, self._state.generation = (entry.until_wall_us, self._context.index), entry.generation
+        self._state.recovered = Recovery(entry.until_wall_us, self._context.index)
+        self._state.generation = entry.generation
         self._context.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._context.index}"))
         self._context.rows.append(MetaRow("generation", str(entry.generation)))
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="recovered") for id_ in sorted(self._state.open))

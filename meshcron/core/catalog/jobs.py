@@ -180,7 +180,7 @@ class Jobs:
 
     def forget(self, state: JobState) -> None:
         self._state.hidden.pop(state.uid, None)
-        revisions = sorted(key for key in self._state.revisions if key[0] == state.uid)
+        revisions = sorted((uid, revision) for uid, revision in self._state.revisions if uid == state.uid)
         for key in revisions:
             del self._state.revisions[key]
         keys: tuple[tuple[int, int], ...] = (*revisions, (state.uid, state.revision))

@@ -11,6 +11,7 @@ from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import LAST_REMOVED
+from meshcron.core.catalog.state.state import LeadershipTransfer
 from meshcron.core.catalog.waiting.inheritance import give_waiting_runs, take_waiting_runs
 from meshcron.domain.commands import WakeResponse
 from meshcron.domain.constants import SECOND_US
@@ -247,11 +248,11 @@ class Members:
 
     def hand_over(self, entry: entries.HandOver) -> object:
         """Record a leadership transfer. Raises DecideAgain if the previous transfer is too recent."""
-        last_us, hold_us = self._state.hand_over
-        if entry.cluster_us < last_us + hold_us:
+        last = self._state.hand_over
+        if entry.cluster_us < last.cluster_us + last.hold_us:
             raise DecideAgain("the last leadership transfer is too recent")
-        relapse = bool(last_us) and entry.cluster_us < last_us + 2 * hold_us
-        hold_us = min(HOLD_DOWN_MAX_US, 2 * hold_us) if relapse else HOLD_DOWN_US
-        self._state.hand_over = entry.cluster_us, hold_us
+        relapse = bool(last.cluster_us) and entry.cluster_us < last.cluster_us + 2 * last.hold_us
+        hold_us = min(HOLD_DOWN_MAX_US, 2 * last.hold_us) if relapse else HOLD_DOWN_US
+        self._state.hand_over = LeadershipTransfer(entry.cluster_us, hold_us)
         self._context.rows.append(MetaRow("hand_over", f"{entry.cluster_us} {hold_us}"))
         return None

@@ -201,7 +201,7 @@ class LostExecutions:
         `counted` says whether the loss was added to the job's error count.
         """
         if len(self._state.late) >= LATE_MAX:
-            self._context.drop_pending(self._state.late[self._state.late_order[0][1]])
+            self._context.drop_pending(self._state.late[self._state.late_order[0].execution_id])
         self._context.add_pending(LateResult(lost, counted))
 
     def on_late_result(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:

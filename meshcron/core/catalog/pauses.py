@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.meta_rows import DRILL, PAUSED, json_text
 from meshcron.core.catalog.state.notice_queues import receivers_of
+from meshcron.core.catalog.state.state import ClusterPause
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
@@ -56,9 +57,9 @@ class Pauses:
         begins = not self._state.paused
         if begins:
             self._state.paused = True
-            self._state.pauses = (*self._undecided_pauses(), (entry.wall_us, 0))
+            self._state.pauses = (*self._undecided_pauses(), ClusterPause(entry.wall_us))
         if self._state.protocol >= Change.PAUSE_DETAILS:
-            since_us = self._state.pauses[-1][0]
+            since_us = self._state.pauses[-1].since_wall_us
             self._write_part(Paused("", since_us, entry.until_wall_us, entry.by, entry.allow_new_jobs))
         part = self._state.paused_parts.get("")
         for execution in list(self._state.open.values()) if begins else ():
@@ -72,8 +73,8 @@ class Pauses:
             raise DecideAgain("the pause has another end by now")
         if self._state.paused:
             self._state.paused = False
-            *before, (since, _) = self._state.pauses
-            self._state.pauses = (*before, (since, entry.wall_us))
+            *before, current = self._state.pauses
+            self._state.pauses = (*before, ClusterPause(current.since_wall_us, entry.wall_us))
         if part is not None:
             self._drop_part("")
         if self._state.is_drill:
@@ -113,16 +114,16 @@ class Pauses:
             elif part.since_wall_us > now_wall_us:
                 self._write_part(replace(part, since_wall_us=now_wall_us))
         if self._state.pauses:
-            since = min(self._state.pauses[-1][0], now_wall_us)
-            self._state.pauses = ((since, 0),) if self._state.paused else ()
+            since_us = min(self._state.pauses[-1].since_wall_us, now_wall_us)
+            self._state.pauses = (ClusterPause(since_us),) if self._state.paused else ()
             self._write_pauses()
 
-    def _undecided_pauses(self) -> tuple[tuple[int, int], ...]:
+    def _undecided_pauses(self) -> tuple[ClusterPause, ...]:
         """Return the past pauses that are still needed, because the leader has not yet skipped all runs due in them."""
         if not self._state.pauses:
             return ()
         first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)
-        return tuple(pause for pause in self._state.pauses if pause[1] >= first)[-PAUSES_MAX:]
+        return tuple(pause for pause in self._state.pauses if pause.until_wall_us >= first)[-PAUSES_MAX:]
 
     def _write_pauses(self) -> None:
         instants = " ".join(f"{since} {until}" for since, until in self._state.pauses)

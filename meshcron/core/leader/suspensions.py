@@ -76,7 +76,7 @@ class Suspensions:
         found: list[Entry] = []
         for suspect in self._settings.suspects:
             job = self._state.jobs.get(suspect.uid)
-            is_current = suspect.revision > self._state.applied[0] or (job and job.revision == suspect.revision)
+            is_current = suspect.revision > self._state.applied.index or (job and job.revision == suspect.revision)
             if suspect.is_local or not is_current or protocol < Change.HEALTH:
                 continue
             fault = self._guard.faults[suspect.uid] = Fault(suspect.revision, suspect.cause, "disabled")

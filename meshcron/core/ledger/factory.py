@@ -5,10 +5,10 @@ from __future__ import annotations
 from meshcron.core.ledger.interface import LedgerHost, LedgerNode
 from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.settings import Settings
-from meshcron.formats.rows import Loaded
+from meshcron.formats.rows import Loaded, LogPosition
 
 
-def create_ledger(settings: Settings, loaded: Loaded, applied: tuple[int, int, int], host: LedgerHost) -> LedgerNode:
+def create_ledger(settings: Settings, loaded: Loaded, applied: LogPosition, host: LedgerHost) -> LedgerNode:
     """`applied` is the (index, term, CRC) of the last applied entry. Raises NewerProtocol."""
     # A voter that restarts as a worker has no etcd setting. It must not hold a Raft election either.
     if settings.ledger == "etcd" or (not settings.can_vote and loaded.meta.get("ledger") == "etcd"):

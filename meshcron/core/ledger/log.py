@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.formats.entries import CHAIN_START, chain
-from meshcron.formats.rows import LogRow
+from meshcron.formats.rows import LogPosition, LogRow
 
 KEPT_ENTRIES = 10_000
 """How many applied entries the log keeps for slow followers. A follower that is further behind gets a snapshot."""
@@ -28,15 +28,17 @@ class MemoryLog:
         self._bytes = 0
 
     @staticmethod
-    def load(rows: list[LogRow], applied: tuple[int, int, int]) -> MemoryLog:
-        """Build the log from stored rows. `applied` is the (index, term, CRC) of the last applied entry."""
+    def load(rows: list[LogRow], applied: LogPosition) -> MemoryLog:
+        """Build the log from stored rows. `applied` is the last applied entry."""
+        if not rows and not applied.index:
+            return MemoryLog(0, 0, CHAIN_START)
         if not rows:
-            return MemoryLog(*applied) if applied[0] else MemoryLog(0, 0, CHAIN_START)
+            return MemoryLog(applied.index, applied.term, applied.crc)
         first = rows[0].index
         if first == 1:
             log = MemoryLog(0, 0, CHAIN_START)
-        elif first == applied[0] + 1:
-            log = MemoryLog(*applied)
+        elif first == applied.index + 1:
+            log = MemoryLog(applied.index, applied.term, applied.crc)
         else:
             log = MemoryLog(first - 1, None, None)
         for row in rows:

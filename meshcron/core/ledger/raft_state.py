@@ -12,7 +12,7 @@ from meshcron.core.turn import Turn
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import ProtocolSchema
-from meshcron.formats.rows import BallotRow, LogCut, LogRow
+from meshcron.formats.rows import BallotRow, LogCut, LogPosition, LogRow
 
 Role = Literal["follower", "asking", "candidate", "leader"]
 """A Raft role. `asking` is the pre-candidate state, in which the agent collects pre-votes."""
@@ -40,12 +40,12 @@ class RaftState:
         protocol_schema: ProtocolSchema,
         ballot: BallotRow,
         rows: list[LogRow],
-        applied: tuple[int, int, int],
+        applied: LogPosition,
     ) -> None:
         self.node_id = node_id
         self.timing = timing
         self._vocabulary = protocol_schema
-        self.term = max(ballot.term, applied[1], rows[-1].term if rows else 0)
+        self.term = max(ballot.term, applied.term, rows[-1].term if rows else 0)
         self.voted_for = ballot.voted_for if ballot.term == self.term else ""
         self._role: Role = "follower"
         self.leader = ""
@@ -55,8 +55,8 @@ class RaftState:
         self.election_timeout_us = timing.sticky_us
         """The current election timeout (election_timeout.py)."""
         self.log = MemoryLog.load(rows, applied)
-        self.commit_index = applied[0]
-        self.applied_index = applied[0]
+        self.commit_index = applied.index
+        self.applied_index = applied.index
         self.durable_index = self.log.last_index
         self.first_index = 0
         """The index of the first entry of this leader's term."""

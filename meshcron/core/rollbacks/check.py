@@ -69,7 +69,7 @@ class RollbackCheck:
 
     def _lacks_roster(self, roster_index: int) -> bool:
         """Whether this agent's log lacks a membership change. An entry that is not applied yet may still be one."""
-        is_unapplied = self._state.applied[0] < roster_index <= self._ledger.last_index
+        is_unapplied = self._state.applied.index < roster_index <= self._ledger.last_index
         return roster_index > self._state.roster_index and not is_unapplied
 
     def _is_proposing(self) -> bool:

@@ -8,6 +8,11 @@ from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant
 from meshcron.domain.rollbacks import loss_words
 from meshcron.formats.messages import Heartbeat, Witness
+from meshcron.formats.rows import LogPosition
+
+
+def _witness_of(entry: LogPosition, wall_us: int) -> Witness:
+    return Witness(entry.index, entry.term, entry.crc, wall_us)
 
 
 class RollbackEvidence:
@@ -18,7 +23,7 @@ class RollbackEvidence:
         self._state = state = shared.state
         self._known = shared.known
         self._fencing = shared.runner.fencing
-        self._applied = Witness(*state.applied, state.clock.cluster_us + state.clock.offset_us)
+        self._applied = _witness_of(state.applied, state.clock.cluster_us + state.clock.offset_us)
         """The last entry that this agent has applied."""
         self._announced: Witness | None = None
         """The last entry that a leader has applied, according to its heartbeats."""
@@ -48,9 +53,9 @@ class RollbackEvidence:
 
     def note_applied(self, now: Instant) -> None:
         """Date the last applied entry, if it is new. Call this before each heartbeat."""
-        if self._applied.index != self._state.applied[0]:
+        if self._applied.index != self._state.applied.index:
             clock = self._shared.clock
-            self._applied = Witness(*self._state.applied, clock.wall_us(now) if clock.running else now.wall_us)
+            self._applied = _witness_of(self._state.applied, clock.wall_us(now) if clock.running else now.wall_us)
 
     def on_leader_heartbeat(self, beat: Heartbeat) -> None:
         """Remember the highest index that a leader has applied, once that leader has checked the earlier evidence."""

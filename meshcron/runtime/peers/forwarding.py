@@ -167,7 +167,7 @@ class MeshForwarder:
         leader = self.where()
         response = await self._call_leader(leader, "GET", INDEX_PATH, {CONSISTENT: "true"}, b"") if leader else None
         if response is None and self._agent.ledger.has_lease(self._now().boot_us):
-            return self._agent.state.applied[0]
+            return self._agent.state.applied.index
         if response is None or response.status != HTTPStatus.OK:
             raise NoLeader("the leader is changing; try again")
         return response.applied_index
@@ -329,7 +329,7 @@ class RequestServer:
         if forwarded is None:
             return self._error_response(call, "aborted its response, or the response is too large to forward")
         own = {name: value for name, value in forwarded.headers.items() if name.lower() not in HOP_HEADERS}
-        return RpcResponse(forwarded.status, own, forwarded.body, self._agent.state.applied[0])
+        return RpcResponse(forwarded.status, own, forwarded.body, self._agent.state.applied.index)
 
     @staticmethod
     def _error_response(call: Call, why: str) -> RpcResponse:

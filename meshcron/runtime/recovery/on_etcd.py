@@ -161,8 +161,8 @@ class EtcdRecovery:
         ours = Held(self._store.identity.node_id, head.cluster, head.generation, frozenset(), (0, 0), {})
         prefix.require_no_leader()
         replayed = replay(*prefix.contents())
-        index, term, _ = replayed.state.applied
-        ours = replace(ours, last=(term, index))
+        last = replayed.state.applied
+        ours = replace(ours, last=(last.term, last.index))
         if why := prefix.why_not_from(ours):
             raise refused(why)
         generation = self._ask_others(ours, as_member=False)

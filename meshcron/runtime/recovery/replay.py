@@ -41,7 +41,7 @@ def replay(snapshot: list[KeyedRow], log: Sequence[LogRow]) -> Replayed:
     loaded = catalog_of(snapshot)
     PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
     applied = _apply(loaded, log)
-    return replace(applied, rows=(*snapshot, *applied.rows, LogCut(applied.state.applied[0])))
+    return replace(applied, rows=(*snapshot, *applied.rows, LogCut(applied.state.applied.index)))
 
 
 def _apply(loaded: Loaded, log: Sequence[LogRow]) -> Replayed:
@@ -50,7 +50,7 @@ def _apply(loaded: Loaded, log: Sequence[LogRow]) -> Replayed:
     catalog, audit = Catalog(state), AuditLog(loaded.meta)
     rows: list[Row] = []
     for row in log:
-        if row.index <= state.applied[0]:
+        if row.index <= state.applied.index:
             continue
         committed = Committed(row.index, row.term, row.crc, PROTOCOL_SCHEMA.decode(row.body))
         record = record_of(committed, state)
@@ -89,8 +89,8 @@ def skipping_rows(data_dir: Path, loaded: Loaded, node_id: str, wall_us: int) ->
     applied = _apply(loaded, loaded.log)
     if applied.state.generation >= generation:
         return ()  # an earlier release began this recovery, and has recorded it
-    last, term, crc = applied.state.applied
-    index = last + SKIPPED_ENTRIES_MIN + max(0, wall_us - applied.state.clock.wall_us) // ENTRY_US
+    last = applied.state.applied
+    index = last.index + SKIPPED_ENTRIES_MIN + max(0, wall_us - applied.state.clock.wall_us) // ENTRY_US
     marker.begin_recovery(data_dir, replace(begun, index=index))
-    moved = MetaRow("applied", f"{index} {term} {crc}"), digest.moved_row(loaded.meta, index)
+    moved = MetaRow("applied", f"{index} {last.term} {last.crc}"), digest.moved_row(loaded.meta, index)
     return (*applied.rows, *moved, LogCut(index, erase=True))

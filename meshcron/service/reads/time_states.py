@@ -37,6 +37,22 @@ State = Literal["done", "open", "partial", "gap"]
 Jobs = Mapping[str, JobRecords]
 
 
+class Repeat(NamedTuple):
+    """The run whose repeat would complete a job's work."""
+
+    run_id: str
+    """It is "" if no run can be repeated."""
+    only_failed: bool
+    """Whether it needs a repeat only on the machines where it failed."""
+
+
+class MissingTime(NamedTuple):
+    """A scheduled time of another job, which a descendant needs for a round."""
+
+    at_us: int
+    has_yet_to_succeed: bool
+
+
 class PastTime(Struct):
     """A scheduled time of a job, and what has become of it."""
 
@@ -53,10 +69,10 @@ class PastTime(Struct):
     state: State = "done"
     has_success: bool = False
     """Whether any run of the job itself has succeeded for it, with any variables."""
-    repeats: dict[str, tuple[str, bool]] = {}
-    """By job, if it is partly done: the run to repeat ("" = none can be), and whether only where it failed."""
-    missing: dict[str, tuple[int, bool]] = {}
-    """The other jobs that a descendant needs for this round: the time of each, and whether it has yet to succeed."""
+    repeats: dict[str, Repeat] = {}
+    """What would complete it if it is partly done, by job."""
+    missing: dict[str, MissingTime] = {}
+    """What a descendant needs from other jobs for this round, by job."""
     history_from_us: int = 0
     """Set if its state is uncertain, because its records may have been pruned: the time from which none were."""
 
@@ -106,10 +122,8 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
 
     # A diamond: `dump` triggers `left` and `right`, which are the parents of `report`. If `right` has failed, `report`
     # seems to lack a success of `dump` itself. But the remedy is to repeat `right`, which is among the repeats.
-    if name in time.missing:
-        _, has_yet_to_succeed = time.missing[name]
-        if has_yet_to_succeed:
-            del time.missing[name]
+    if name in time.missing and time.missing[name].has_yet_to_succeed:
+        del time.missing[name]
 
     if has_open_run or is_unreported:
         time.state = "open"
@@ -348,7 +362,7 @@ def _of_open_round(
     service: Service, jobs: Jobs, rounds: RoundSource, period: range, skips: list[Record], time: PastTime
 ) -> list[Record]:
     """Notes the parents that a child lacks in a round. Returns their open runs, or the skips that need a repeat."""
-    failed, used = dict[str, tuple[int, bool]](), dict[str, tuple[int, bool]]()
+    failed, used = dict[str, MissingTime](), dict[str, MissingTime]()
     times, is_repeated = rounds.times(period.start), False
     for name, ticks in times.items():
         parent, due = jobs[name], {root: _due_us(service, root, tick) for root, tick in ticks.items()}
@@ -361,11 +375,12 @@ def _of_open_round(
         if not is_due or (ended and all(map(_was_not_due, ended))):
             return []
         if _is_complete(service, parent.view.job, ended):
-            used |= {root: (at_us, False) for root, at_us in due.items() if name in rounds.missing(period.start)}
+            if name in rounds.missing(period.start):
+                used |= {root: MissingTime(at_us, has_yet_to_succeed=False) for root, at_us in due.items()}
         elif len(ended) < len(records):
             return records
         else:
-            failed |= {root: (at_us, True) for root, at_us in due.items()}
+            failed |= {root: MissingTime(at_us, has_yet_to_succeed=True) for root, at_us in due.items()}
     # A success cannot start the child if it was used, or is older than the child or the upgrade to protocol 10.
     time.missing |= failed or (used if is_repeated and not skips else {})
     return skips if times and not failed else []
@@ -416,18 +431,17 @@ def _was_not_due(execution: Execution) -> bool:
     )
 
 
-def _repeat(service: Service, job: JobRecords, ended: Sequence[Execution]) -> tuple[str, bool]:
+def _repeat(service: Service, job: JobRecords, ended: Sequence[Execution]) -> Repeat:
     """The newest run whose repeat reaches a machine without a success, and whether `only_failed` applies to it."""
     succeeded = {execution.agent for execution in ended if execution.status is Status.SUCCESS}
     children = (child.job for child in service.jobs(job.view.dependents))
     may_select = not any(child.on_parent and not child.disabled for child in children)
     for run_id, run in reversed(_runs([execution for execution in ended if not is_range(execution)]).items()):
         if not is_named_run(run_id) or any(execution.agent not in succeeded for execution in run):
-            failed = {execution.agent for execution in run if execution.status in FAILURES} | missed_machines(
-                service, job.view.job, run
-            )
-            return run_id, may_select and bool(failed - succeeded) and bool(succeeded)
-    return "", False
+            failed = {execution.agent for execution in run if execution.status in FAILURES}
+            failed |= missed_machines(service, job.view.job, run)
+            return Repeat(run_id, only_failed=may_select and bool(failed - succeeded) and bool(succeeded))
+    return Repeat("", only_failed=False)
 
 
 def _runs(ended: Sequence[Execution]) -> dict[str, list[Execution]]:

@@ -75,6 +75,7 @@ from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.containers import MachineContainers
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL, Change
+from meshcron.formats.rows import LogPosition
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -276,8 +277,8 @@ class FakeCluster(FakeNotifications):
     # ---- Catalog ----
 
     @property
-    def applied(self) -> tuple[int, int, int]:
-        return self.index, 1, 0
+    def applied(self) -> LogPosition:
+        return LogPosition(self.index, 1, 0)
 
     @property
     def open(self) -> Mapping[str, Execution]:

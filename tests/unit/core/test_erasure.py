@@ -41,7 +41,7 @@ def test_encrypting_the_last_receiver_erases_plaintext_credentials_from_the_log(
     """Old log entries contain the credentials of two receivers in plaintext. Once both receivers are encrypted, those
     entries are deleted."""
     lab.ask(PutResource(resource(PLAIN, "second")))
-    last_plain = lab.agent.state.applied[0]
+    last_plain = lab.agent.state.applied.index
     lab.ask(PutResource(resource(ENCRYPTED)))
     if restarts:
         lab.crash()

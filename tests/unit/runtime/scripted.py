@@ -14,7 +14,7 @@ from meshcron.core.events import Event
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant, Launch, Limits
 from meshcron.formats.messages import GateMessage, Hello, Message, Refused
-from meshcron.formats.rows import Row
+from meshcron.formats.rows import LogPosition, Row
 from meshcron.runtime.driver import Driver
 from tests.unit import virtual_time
 
@@ -30,7 +30,7 @@ class Script:
         self.wakeup_us = FAR_US
         self.leader = ""
         self.applying = None
-        self.state = SimpleNamespace(applied=(7, 1, 0))
+        self.state = SimpleNamespace(applied=LogPosition(7, 1, 0))
         self.at_start: list[Effect] = []
         self.script: Callable[[Event], list[Effect]] = lambda event: []
 

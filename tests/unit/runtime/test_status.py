@@ -46,7 +46,7 @@ def test_the_status_of_a_leader_has_its_identity_cluster_and_counts() -> None:
     assert (view.name, view.version, view.tags, view.fingerprint) == ("one", version(), {"role": "web"}, "ab12")
     assert (view.cluster, view.leader, view.paused, view.warnings) == (CLUSTER, "one", False, ("the API is open",))
     assert (view.jobs, view.open_executions, view.started_wall_us) == (1, 1, START_WALL_US)
-    assert view.commit_index == view.applied_index == lab.agent.state.applied[0]
+    assert view.commit_index == view.applied_index == lab.agent.state.applied.index
     assert view.term >= 1
 
 

@@ -183,7 +183,7 @@ class Exchange:
             for job_reports in items
             if job_reports.reports
         )
-        turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied[0])))
+        turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied.index)))
 
 
 def _after(some: JobReports, number: int, protocol: int) -> JobReports:

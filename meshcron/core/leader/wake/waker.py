@@ -62,7 +62,7 @@ class Waker:
     def watch(self, turn: Turn) -> None:
         """Propose the packets that are due, and end the attempts whose machine is online. Call this once a second."""
         state, now = self._state, turn.now
-        if self._proposed_index > state.applied[0] or not self._ledger.can_propose(now.boot_us):
+        if self._proposed_index > state.applied.index or not self._ledger.can_propose(now.boot_us):
             return
         tried = (state.members[number] for number, wake in state.wakes.machines.items() if not wake.is_over)
         online = tuple(sorted(member.number for member in tried if self._woken.is_online(member.node_id, now)))

@@ -18,7 +18,7 @@ from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver
 from meshcron.formats.messages import Heartbeat
-from meshcron.formats.rows import Loaded
+from meshcron.formats.rows import Loaded, LogPosition
 
 LEASE_EXPIRED = "etcd did not renew its lease in time"
 
@@ -55,7 +55,7 @@ class EtcdLedger(BaseLedger):
 
     _replication: CommittedReplication
 
-    def __init__(self, settings: Settings, loaded: Loaded, applied: tuple[int, int, int], host: LedgerHost) -> None:
+    def __init__(self, settings: Settings, loaded: Loaded, applied: LogPosition, host: LedgerHost) -> None:
         """Raises NewerProtocol if the log has unknown entries."""
         schema = settings.protocol_schema
         raft = RaftState(settings.node_id, settings.timing, schema, loaded.ballot, loaded.log, applied)

@@ -25,7 +25,7 @@ from meshcron.formats.ledger_messages import (
 )
 from meshcron.formats.messages import Heartbeat
 from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
-from meshcron.formats.rows import Loaded
+from meshcron.formats.rows import Loaded, LogPosition
 
 
 class RaftLedger(BaseLedger):
@@ -38,7 +38,7 @@ class RaftLedger(BaseLedger):
         node_id: str,
         timing: Timing,
         loaded: Loaded,
-        applied: tuple[int, int, int],
+        applied: LogPosition,
         *,
         priority_of: Callable[[str], int],
         mark_cluster_us: Callable[[], int],

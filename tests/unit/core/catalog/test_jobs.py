@@ -12,6 +12,7 @@ from meshcron.domain.model import Job
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.messages import StartedItem
+from meshcron.formats.rows import LogPosition
 from tests.unit.core.book import Book
 from tests.unit.core.disk import contents, second
 
@@ -74,7 +75,7 @@ def test_a_job_edit_is_not_applied_if_the_job_has_changed_since_the_leader_read_
         next_wall_us=0,
     )
     assert isinstance(book.apply(put).outcome, DecideAgain)
-    assert contents(book.state) == {**before, "applied": (4, 1, 4)}
+    assert contents(book.state) == {**before, "applied": LogPosition(4, 1, 4)}
 
 
 def test_the_second_of_two_edits_of_one_revision_is_not_applied(book: Book) -> None:

@@ -22,7 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.etcd_values import MOVED, RECOVERING, RESTORED, Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.ledger_messages import Append, Appended, Fence, TakeOver
 from meshcron.formats.messages import Heartbeat, Profile
-from meshcron.formats.rows import LogRow
+from meshcron.formats.rows import LogPosition, LogRow
 from meshcron.runtime.peers.snapshots import catalog_of
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ MEMBER = replace(NEWCOMER, cluster="ours", has_joined=True, is_listed=True)
 
 def log_of(*terms: int) -> list[LogRow]:
     """A log with one entry for each given term."""
-    log = MemoryLog.load([], (0, 0, 0))
+    log = MemoryLog.load([], LogPosition())
     return [log.append(term, entries.encode(entries.Noop(at, 0, 0))) for at, term in enumerate(terms)]
 
 
@@ -75,7 +75,7 @@ class Node:
         settings = Settings(
             node_id="c", name="c", incarnation=1, tags={}, facts={}, slots=1, horizon_us=0, cluster="new", tokens=()
         )
-        last = (applied, log[applied - 1].term, log[applied - 1].crc) if applied else (0, 0, 0)
+        last = LogPosition(applied, log[applied - 1].term, log[applied - 1].crc) if applied else LogPosition()
         self.ledger = EtcdLedger(settings, loaded, last, self)
         self.do(self.ledger.start)
 

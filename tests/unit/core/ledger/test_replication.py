@@ -26,7 +26,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver, VoteReply
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
-from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
+from meshcron.formats.rows import BallotRow, LogPosition, LogRow, MemberRow, MetaRow
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
 from tests.unit.core.lab import Lab
@@ -241,7 +241,7 @@ def test_the_log_is_one_unbroken_checksum_chain() -> None:
         assert row.index == last + 1
         crc, last = chain(crc, row.index, row.term, row.body), row.index
         assert row.crc == crc
-    assert lab.agent.state.applied == (last, lab.disk.log[last].term, crc)
+    assert lab.agent.state.applied == LogPosition(last, lab.disk.log[last].term, crc)
 
 
 # ---- compaction
@@ -267,7 +267,7 @@ def test_the_log_is_compacted_when_it_has_twice_as_many_entries_as_must_be_kept(
     lab = Lab(disk=formed_disk(entries_kept)).start()
     for n in range(3):
         lab.put(f"job{n}", schedule="@manually")
-    applied = lab.agent.state.applied[0]
+    applied = lab.agent.state.applied.index
     assert applied > entries_kept
     if not cut:
         assert min(lab.disk.log) == 1
@@ -340,7 +340,7 @@ def leading_voter() -> tuple[Replication, Turn]:
         body = entries.encode(entries.Noop(index, 0, 0))
         crc = chain(crc, index, 1, body)
         rows.append(LogRow(index, 1, crc, body))
-    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(1, "a"), rows, (0, 0, CHAIN_START))
+    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(1, "a"), rows, LogPosition(0, 0, CHAIN_START))
     raft.rosters = [(0, frozenset("abc"))]
     leader, turn = Replication(raft), Turn(Instant(SECOND_US, 0))
     raft.become("candidate")

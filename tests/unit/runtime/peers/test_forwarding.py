@@ -15,6 +15,7 @@ from meshcron.domain.model import Execution, Status
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import CONSISTENT
 from meshcron.formats.messages import Call
+from meshcron.formats.rows import LogPosition
 from meshcron.runtime.driver import now
 from meshcron.runtime.peers import forwarding
 from meshcron.runtime.peers.forwarding import MeshForwarder, RequestServer
@@ -28,7 +29,7 @@ class FakeAgent:
     """An agent that has applied five entries."""
 
     class State:
-        applied = (5, 1)
+        applied = LogPosition(5, 1)
 
     state = State()
 

@@ -52,7 +52,7 @@ def test_a_recovery_skips_the_log_indexes_that_lost_entries_may_have_used(
     assert min(lab.disk.log) == last + skipped + 1
     assert int(lab.run("unapplied").partition("-m")[2]) > last + skipped
     assert len(lab.launches) == 1
-    assert lab.agent.digest.at(lab.agent.state.applied[0])
+    assert lab.agent.digest.at(lab.agent.state.applied.index)
 
 
 def test_a_recovery_that_is_interrupted_and_repeated_skips_log_indexes_only_once(lab: Lab, tmp_path: Path) -> None:

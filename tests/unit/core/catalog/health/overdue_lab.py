@@ -56,7 +56,7 @@ def edit(lab, **changes):
 
 
 def acknowledge(lab):
-    mark = Acknowledgment("", "anna", 0, 0, index=lab.agent.state.applied[0])
+    mark = Acknowledgment("", "anna", 0, 0, index=lab.agent.state.applied.index)
     edit(lab, metadata=with_seen(lab.view().job, mark).metadata)
 
 
