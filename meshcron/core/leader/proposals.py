@@ -385,7 +385,7 @@ class Proposals:
             raise UnknownJob(command.name)
         if state.job.is_monitor:
             raise Conflict("name", f"{command.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
-        node_ids = " ".join(self._online_node_id(name, state.job) for name in dict.fromkeys(command.on))
+        node_ids = [self._online_node_id(name, state.job) for name in dict.fromkeys(command.on)]
         command = replace(command, env=with_logical_time(self._state, state, self._clock.wall_us(now), command.env))
         requested_us, is_backfill = as_of_us(command.env), False
         if requested_us:
@@ -412,7 +412,7 @@ class Proposals:
             kind=verdict.what,
             trigger="manual",
             env=command.env,
-            node_id=node_ids,
+            node_id=" ".join(node_ids),
             call=call,
             named=bool(node_ids),
             backfill=is_backfill,
@@ -433,7 +433,7 @@ class Proposals:
         return member.node_id
 
     def _manual(
-        self, state: JobState, command: commands.RunJob, now: Instant, call: str, node_ids: str
+        self, state: JobState, command: commands.RunJob, now: Instant, call: str, node_ids: list[str]
     ) -> entries.Intents:
         intent = self._intents.build(
             state,
@@ -442,8 +442,7 @@ class Proposals:
             due_cluster_us=self._clock.cluster_us(now),
             trigger="manual",
             env=command.env,
-            node_id=node_ids,
-            named=bool(node_ids),
+            target_ids=node_ids or None,
         )
         return self._intents.entry(now, [intent], call, named=bool(node_ids))
 

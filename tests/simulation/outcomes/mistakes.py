@@ -37,7 +37,7 @@ MISTAKES = {
         "leader/waiting/decisions.py", 'job.otherwise == "skip" and run.is_unneeded', "run.is_unneeded"
     ),
     "a waiting run forgets its machines": Mistake(
-        "leader/waiting/decisions.py", "named=is_named_run(run.run_id),", "named=False,"
+        "leader/waiting/decisions.py", "is_named = is_named_run(run.run_id)", "is_named = False"
     ),
     "a monitor has no grace period": Mistake(
         "leader/scheduling/monitors.py", "elif tick <= overdue_us:", "elif tick <= wall_us:"

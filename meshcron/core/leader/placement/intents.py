@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -150,14 +150,14 @@ class IntentBuilder:
         pending_key: str = "",
         env: dict[str, str] | None = None,
         node_id: str = "",
-        named: bool = False,
+        target_ids: Sequence[str] | None = None,
         selected: Selected | None = None,
     ) -> Intent:
         """Build the decision to launch one attempt of a run, with its target machines and its start deadline.
 
-        `node_id` is the agent of the previous attempt, or the agent that booted. If `named` is true, `node_id` is
-        instead a space-separated list of the targets, and the job's tags are ignored. Pass `selected` if the targets
-        are already chosen. `pending_key` is the key of the waiting run that the decision is about, if any.
+        `node_id` is the agent of the previous attempt, or the agent that booted. `target_ids` are the node ids of the
+        machines of a run that names them; the job's tags are then ignored. Pass `selected` if the targets are already
+        chosen. `pending_key` is the key of the waiting run that the decision is about, if any.
         """
         is_tick = trigger in ("schedule", "catch_up")
 
@@ -173,8 +173,8 @@ class IntentBuilder:
         if selected is None:
             if attempt == 1:  # later attempts inherit the logical time in `env`
                 env = with_logical_time(self._state, state, tick_wall_us, env)
-            if named:
-                selected = self._named(node_id, paused)
+            if target_ids is not None:
+                selected = self._named(target_ids, paused)
             elif attempt > 1 and not state.job.container:
                 rerun = self._for_rerun(state, pending_key, paused)
                 selected = rerun or self._for_retry(state, run_id, node_id, paused)
@@ -196,7 +196,7 @@ class IntentBuilder:
         if held:
             reason = paused[held[0]].reason
         elif not targets and not offline:
-            reason = NO_MEMBER if trigger == "reboot" or named else NO_MATCH
+            reason = NO_MEMBER if trigger == "reboot" or target_ids is not None else NO_MATCH
 
         # A tick must also start within its `start_deadline`: with 30 s, that of 02:00 by 02:00:30 instead of 02:02.
         start_by_us = self.window_us(due_cluster_us, now)
@@ -223,17 +223,17 @@ class IntentBuilder:
             held=held,
         )
 
-    def only_catches_up(self, state: JobState, now: Instant, trigger: Trigger, named: str = "") -> bool:
+    def only_catches_up(self, state: JobState, now: Instant, trigger: Trigger, target_ids: Sequence[str] = ()) -> bool:
         """Whether a new run needs no lock yet, because the holder is asleep and so are the run's own machines.
 
-        Otherwise a laptop that falls asleep during a run would queue every run of the night behind it. `named` has the
-        node ids of the machines, if the job's tags do not select them.
+        Otherwise a laptop that falls asleep during a run would queue every run of the night behind it. `target_ids` has
+        the node ids of the machines, if the job's tags do not select them.
         """
         is_held = trigger in CATCH_UP_TRIGGERS and policy.sleeping_holders(self._state, state.job.lock)
         if not is_held or state.job.wake or not may_run(self._state, state):
             return False
         paused = self._paused(self._clock.wall_us(now))
-        targets, down = self._named(named, paused) if named else self._selected(state, trigger, "", paused)
+        targets, down = self._named(target_ids, paused) if target_ids else self._selected(state, trigger, "", paused)
         return bool(down) and not targets
 
     def window_us(self, due_cluster_us: int, now: Instant) -> int:
@@ -262,8 +262,8 @@ class IntentBuilder:
             if matches(job.tags, candidate) and candidate.number not in skipped
         ]
 
-    def held(self, node_ids: str, wall_us: int) -> list[Quiet | None]:
-        """Return one item for each member in a space-separated list: its pause at `wall_us`, or None if not paused."""
+    def held(self, node_ids: Iterable[str], wall_us: int) -> list[Quiet | None]:
+        """Return one item for each of these members: its pause at `wall_us`, or None if not paused."""
         return [self.quiet.of_machine(candidate, wall_us) for candidate in self._listed(node_ids)]
 
     def is_unmatched(self, job: Job, node_id: str) -> bool:
@@ -302,13 +302,13 @@ class IntentBuilder:
         # A run in a container has one execution, which moves to the right machine while it waits.
         return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
 
-    def _named(self, node_ids: str, paused: Container[int]) -> Selected:
+    def _named(self, node_ids: Iterable[str], paused: Container[int]) -> Selected:
         """Select the members that a user chose by name, or on which the parent of an `on_parent` child ran."""
         return select(None, _with_pauses(self._listed(node_ids), paused), self._load)
 
-    def _listed(self, node_ids: str) -> list[Candidate]:
-        """Return the candidates for a space-separated list of node ids, without those that are no longer members."""
-        return [candidate for node_id in node_ids.split() for candidate in self._alone(node_id)]
+    def _listed(self, node_ids: Iterable[str]) -> list[Candidate]:
+        """Return the candidates with these node ids, without those that are no longer members."""
+        return [candidate for node_id in node_ids for candidate in self._alone(node_id)]
 
     def _alone(self, node_id: str) -> list[Candidate]:
         """Return a list with the one candidate that has this node id, or an empty list if it is no longer a member."""

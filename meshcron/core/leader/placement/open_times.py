@@ -11,21 +11,19 @@ from meshcron.errors import Conflict
 
 
 def check_not_open(
-    state: State, intents: IntentBuilder, job: JobState, time_us: int, env: Variables, node_ids: str
+    state: State, intents: IntentBuilder, job: JobState, time_us: int, env: Variables, node_ids: list[str]
 ) -> None:
     """Raise Conflict if a logical time is open with the same variables, on a machine that the request would use.
 
-    `node_ids` are the machines of the request, separated by spaces; "" = those that the job's tags select.
+    `node_ids` are the machines of the request. If it is empty, the job's tags select them.
     """
 
     def would_use(node_id: str) -> bool:
         """Either the request or the open run may leave the choice of machines to the job's tags."""
         if not node_id:
-            return not node_ids or not all(
-                intents.is_unmatched(job.job, requested_id) for requested_id in node_ids.split()
-            )
+            return not node_ids or not all(intents.is_unmatched(job.job, requested_id) for requested_id in node_ids)
         if node_ids:
-            return node_id in node_ids.split()
+            return node_id in node_ids
         return not intents.is_unmatched(job.job, node_id) and (job.job.wake or node_id not in intents.failed)
 
     for run in state.unfinished(job):

@@ -185,8 +185,8 @@ class Obstacles:
 
     def only_catches_up(self, state: JobState, run: WaitingRun, now: Instant) -> bool:
         """Whether a run without machines gets only offline ones, and so need not wait for a lock yet."""
-        named = run.node_id if is_named_run(run.run_id) else ""
-        return self._intents.only_catches_up(state, now, run.trigger, named)
+        target_ids = run.node_ids if is_named_run(run.run_id) else []
+        return self._intents.only_catches_up(state, now, run.trigger, target_ids)
 
     def _container(self, state: JobState, run: WaitingRun, holder: Candidate | None) -> Obstacle | None:
         """Wait while the job's machines have no container with its name, or several."""
@@ -243,7 +243,7 @@ class Obstacles:
             return quiet
         if machine:
             return rules.of_machine(machine, wall_us) or quiet
-        held = self._intents.held(run.node_id, wall_us)
+        held = self._intents.held(run.node_ids, wall_us)
         if not run.node_id and run.trigger == "parent":  # its machines are not chosen yet
             held = self._intents.held_of(state.job, wall_us)
         elif not run.node_id and starts_from_queue(state.job, run.trigger):

@@ -107,7 +107,7 @@ class IdleWatch:
         """Whether a run would be on a machine or need it. It needs nothing while its own machines are unavailable."""
         is_needed, wall_us = member.name in job.job.needs, self._clock.wall_us(now)
         if run and run.node_id and not run.follows_container:
-            machines = [own for own in self._intents.candidates if own.node_id in run.node_id.split()]
+            machines = [own for own in self._intents.candidates if own.node_id in run.node_ids]
         elif not job.job.is_monitor and (is_needed or matches(job.job.tags, candidate)):
             machines = self._machines_of(job, now)
         else:
