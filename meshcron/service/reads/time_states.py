@@ -249,7 +249,7 @@ def _children(
 
         if rounds and period and _has_not_run(records):
             if records or _awaits_other_parents(rounds, period, parent, successes):
-                records = _of_open_round(service, jobs, rounds, period, records, time)
+                records = _check_open_round(service, jobs, rounds, period, records, time)
         elif rounds:
             # The skip "parent failed" is no work of its own, because the next complete round starts the child.
             records = [record for record in records if not record.reason.startswith(PARENT_FAILED)]
@@ -358,32 +358,53 @@ def _manual_runs(child: JobRecords, date: str, since_us: int) -> list[Record]:
     return [record for record in manual if record.scheduled_wall_us >= since_us]
 
 
-def _of_open_round(
+def _check_open_round(
     service: Service, jobs: Jobs, rounds: RoundSource, period: range, skips: list[Record], time: PastTime
 ) -> list[Record]:
-    """Notes the parents that a child lacks in a round. Returns their open runs, or the skips that need a repeat."""
-    failed, used = dict[str, MissingTime](), dict[str, MissingTime]()
-    times, is_repeated = rounds.times(period.start), False
-    for name, ticks in times.items():
-        parent, due = jobs[name], {root: _due_us(service, root, tick) for root, tick in ticks.items()}
-        records = parent.within(range(min(period.start, *ticks.values()), period.stop), rounds, parent.view.uid)
-        for root in filter(due.get, due):
-            records += _of_date(parent, records, past_time(service, service.job(root).job, due[root]))
+    """Notes in `time.missing` what a child that has not run lacks in a round. Returns the records to judge it by.
+
+    Those are the records of a parent that has an open run. Otherwise they are the child's `skips`, if no parent
+    has failed, because a repeat of the skipped run then completes the round.
+    """
+    ticks_by_parent = rounds.times(period.start)
+    if not ticks_by_parent:
+        return []  # a parent has no time in this round, as at a weekend
+
+    failed = dict[str, MissingTime]()
+    used = dict[str, MissingTime]()
+    has_repeated_parent = False
+    for name, ticks in ticks_by_parent.items():
+        # A root is a scheduled job that leads to this parent, or the parent itself.
+        parent = jobs[name]
+        due_us_by_root = {root: _due_us(service, root, tick) for root, tick in ticks.items()}
+        if not all(due_us_by_root.values()):
+            return []  # a time is in the future or excluded, so the child is not due
+        if name not in ticks and not follows(parent.view, "success"):
+            return []  # no success of its roots triggers this parent
+
+        span = range(min(period.start, *ticks.values()), period.stop)
+        records = parent.within(span, rounds, parent.view.uid)
+        for root, due_us in due_us_by_root.items():
+            records += _of_date(parent, records, past_time(service, service.job(root).job, due_us))
         ended = _ended(records)
-        is_repeated |= any(as_of_us(execution.env) for execution in ended)
-        is_due = all(due.values()) and (name in due or follows(parent.view, "success"))
-        if not is_due or (ended and all(map(_was_not_due, ended))):
+        if ended and all(map(_was_not_due, ended)):
             return []
-        if _is_complete(service, parent.view.job, ended):
-            if name in rounds.missing(period.start):
-                used |= {root: MissingTime(at_us, has_yet_to_succeed=False) for root, at_us in due.items()}
-        elif len(ended) < len(records):
-            return records
-        else:
-            failed |= {root: MissingTime(at_us, has_yet_to_succeed=True) for root, at_us in due.items()}
-    # A success cannot start the child if it was used, or is older than the child or the upgrade to protocol 10.
-    time.missing |= failed or (used if is_repeated and not skips else {})
-    return skips if times and not failed else []
+        has_repeated_parent |= any(as_of_us(execution.env) for execution in ended)
+
+        if not _is_complete(service, parent.view.job, ended):
+            if len(ended) < len(records):
+                return records
+            failed |= {root: MissingTime(at_us, has_yet_to_succeed=True) for root, at_us in due_us_by_root.items()}
+        elif name in rounds.missing(period.start):
+            # A success cannot start the child if it was used, or is older than the child or the upgrade to protocol 10.
+            used |= {root: MissingTime(at_us, has_yet_to_succeed=False) for root, at_us in due_us_by_root.items()}
+
+    if failed:
+        time.missing |= failed
+        return []
+    if has_repeated_parent and not skips:
+        time.missing |= used
+    return skips
 
 
 def _due_us(service: Service, name: str, tick: int) -> int:
@@ -401,26 +422,42 @@ def _is_success(record: Record) -> bool:
 
 
 def _is_complete(service: Service, job: Job, ended: Sequence[Execution]) -> bool:
-    """Whether the successes cover the machines of one whole run. If there was none, today's matching machines count.
-
-    A run that no user has started can have several IDs: those of a standalone job, and of a machine's skipped times.
-    """
-    whole = defaultdict[str, set[str]](set)
-    for run_id, run in _runs(ended).items():
-        if not (is_manual_run(run_id) and is_named_run(run_id)):
-            machines = {execution.agent for execution in run if execution.agent and not _was_not_due(execution)}
-            whole[run_id if is_manual_run(run_id) else ""] |= machines
+    """Whether the successes cover the machines of one whole run. If there was none, today's matching machines count."""
     succeeded = {execution.agent for execution in ended if _is_success(execution)}
-    tags, members = without_counts(job.tags), service.cluster.member_views()
-    matching = {member.name for member in members if has_tags(tags, member.tags, member.facts)}
-    wanted = [*filter(None, whole.values())] or [matching]
-    count = 1 if runs_anywhere(job) else 0 if job.on_parent else lowest_count(job.tags)
     if not succeeded:
         return False
-    return any(
-        len(succeeded) >= min(count, len(wanted_machines)) if count else wanted_machines <= succeeded
-        for wanted_machines in wanted
-    )
+    wanted = _machines_of_whole_runs(ended) or [_matching_machines(service, job)]
+    count = _needed_machine_count(job)
+    if count:
+        return any(len(succeeded) >= min(count, len(machines)) for machines in wanted)
+    return any(machines <= succeeded for machines in wanted)
+
+
+def _machines_of_whole_runs(ended: Sequence[Execution]) -> list[set[str]]:
+    """The machines on which each run was due, except for the runs whose machines a user has chosen."""
+    machines_by_run = defaultdict[str, set[str]](set)
+    for run_id, run in _runs(ended).items():
+        is_manual = is_manual_run(run_id)
+        if is_manual and is_named_run(run_id):
+            continue
+        # A run that no user has started can have several IDs: those of a standalone job, and of a machine's skipped
+        # times. They share one key.
+        key = run_id if is_manual else ""
+        due = [execution for execution in run if not _was_not_due(execution)]
+        machines_by_run[key] |= {execution.agent for execution in due if execution.agent}
+    return [machines for machines in machines_by_run.values() if machines]
+
+
+def _matching_machines(service: Service, job: Job) -> set[str]:
+    tags = without_counts(job.tags)
+    return {member.name for member in service.cluster.member_views() if has_tags(tags, member.tags, member.facts)}
+
+
+def _needed_machine_count(job: Job) -> int:
+    """On how many machines, whichever they are, a job must succeed. 0 means all machines of the run."""
+    if runs_anywhere(job):
+        return 1
+    return 0 if job.on_parent else lowest_count(job.tags)
 
 
 def _was_not_due(execution: Execution) -> bool:
