@@ -173,7 +173,7 @@ class Proposals:
         """Build the entry that pauses or resumes scheduling. Raises InvalidRequest if the end time is in the past."""
         until_us = command.until_wall_us
         if 0 < until_us <= wall_us:
-            raise InvalidRequest("until", "has passed", "a time in the future")
+            raise InvalidRequest("until", "has passed", "choose a time in the future")
         return entries.Pause(
             command.paused,
             wall_us,
@@ -427,7 +427,7 @@ class Proposals:
         )
         if member is None:
             there = ", ".join(sorted(member.name for member in self._state.members.values())[:NAMES_MAX])
-            raise InvalidRequest("agents", f"no machine named {name!r}", f"the machines are {there}")
+            raise InvalidRequest("agents", f"no machine named {name!r}", f"choose one of these machines: {there}")
         if member.node_id in self._intents.failed and not job.wake:
             raise Conflict("agents", f"machine {name!r} is offline; nothing was started", "start it, or choose another")
         return member.node_id

@@ -117,4 +117,4 @@ def _day(word: str, text: str) -> int:
 
 
 def _wrong(text: str, why: str) -> InvalidRequest:
-    return InvalidRequest("blackout", f"{text[:60]!a} {why}", f"such as {EXAMPLES}")
+    return InvalidRequest("blackout", f"{text[:60]!a} {why}", f"use a period such as {EXAMPLES}")

@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from meshcron.core.schedule.date_lists import EXAMPLES, read_date_list
+from meshcron.core.schedule.date_lists import DATE_HINT, read_date_list
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, wall_clock
 from meshcron.domain.constants import SECOND_US
 from meshcron.errors import InvalidRequest
@@ -51,7 +51,7 @@ def calendar_body(text: str) -> str:
     """Parse a list of dates into the stored JSON form of a calendar. Raises InvalidRequest with the line number."""
     found = read_date_list(text.removeprefix("\ufeff"))
     if not found:
-        raise InvalidRequest("text", "contains no dates", EXAMPLES)
+        raise InvalidRequest("text", "contains no dates", DATE_HINT)
     return days_body(found)
 
 

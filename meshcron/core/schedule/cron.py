@@ -47,7 +47,8 @@ class Field:
 
     @property
     def hint(self) -> str:
-        return f"{self.low}-{self.top}" + (f" or {self.names[0]}-{self.names[-1]}" if self.names else "")
+        names = f", or a name from {self.names[0]} to {self.names[-1]}" if self.names else ""
+        return f"use a value from {self.low} to {self.top}{names}"
 
 
 _MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
@@ -292,7 +293,9 @@ def _read_words(words: list[CronToken], column: int, end: int, name: str) -> Cro
 
 
 def _refuse_count(words: list[CronToken], end: int) -> NoReturn:
-    hint = "minute hour day-of-month month day-of-week, such as 30 2 * * *; a sixth field, the seconds, goes first"
+    hint = (
+        "write minute hour day-of-month month day-of-week, such as 30 2 * * *; a sixth field, the seconds, goes first"
+    )
     if len(words) == 7:
         words[6].refuse("a seventh field (the year) is not supported", hint)
     at = words[6] if len(words) > 6 else CronToken("", end)
@@ -341,13 +344,16 @@ def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
 
 def _read_step(field: Field, token: CronToken) -> int:
     if not _NUMBER.fullmatch(token.text):
-        token.refuse(f"the step {token.shown!r} of the field {field.noun} is not a number", f"1-{field.size}")
+        token.refuse(
+            f"the step {token.shown!r} of the field {field.noun} is not a number", f"use a step from 1 to {field.size}"
+        )
     step = int(token.text)
     if step == 0:
-        token.refuse("the step must not be 0", f"1-{field.size}")
+        token.refuse("the step must not be 0", f"use a step from 1 to {field.size}")
     if step > field.size:
         token.refuse(
-            f"the step {token.shown} is above {field.size}, the size of the {field.noun} field", f"1-{field.size}"
+            f"the step {token.shown} is above {field.size}, the size of the {field.noun} field",
+            f"use a step from 1 to {field.size}",
         )
     return step
 
@@ -389,7 +395,7 @@ def _read_value(field: Field, token: CronToken) -> int:
         return field.low + field.names.index(text)
     if not _NUMBER.fullmatch(text):
         if text == "R" or text.startswith("R("):
-            token.refuse("R (random) is not supported", "H spreads jobs by their names")
+            token.refuse("R (random) is not supported", "use H, which spreads jobs by their names")
         token.refuse(f"{token.shown!r} is not a valid {field.noun}", field.hint)
     value = int(text)
     if value > field.top:
@@ -410,7 +416,7 @@ def _read_special(field: Field, base: CronToken) -> CronPart | None:
     if "#" in base.text:
         return _read_nth(base)
     if base.text in ("L", "l"):
-        base.refuse("L alone is not a day of week", "L5 is the last Friday of the month")
+        base.refuse("L alone is not a day of week", "add the day, such as L5 for the last Friday of the month")
     last = _LAST_WEEKDAY.fullmatch(base.text)
     if last is None:
         return None
@@ -425,14 +431,18 @@ def _read_working_day(base: CronToken) -> CronPart:
         return CronPart("LW", near=DAY.high)
     number = base.text[:-1]
     if not (base.text[-1] in "Ww" and _NUMBER.fullmatch(number) and DAY.low <= int(number) <= DAY.spread_high):
-        base.refuse(f"{base.shown!r} is not a valid {DAY.noun}", "1W to 28W, or LW for the last weekday of the month")
+        base.refuse(
+            f"{base.shown!r} is not a valid {DAY.noun}", "use 1W to 28W, or LW for the last weekday of the month"
+        )
     return CronPart(f"{int(number)}W", near=int(number))
 
 
 def _read_nth(base: CronToken) -> CronPart:
     day, nth, *more = base.split("#")
     if more or nth.text not in ("1", "2", "3", "4", "5"):
-        nth.refuse(f"{base.shown!r}: # must be followed by the week of the month", "1-5, such as FRI#2")
+        nth.refuse(
+            f"{base.shown!r}: # must be followed by the week of the month", "use a week from 1 to 5, such as FRI#2"
+        )
     weekday = _read_value(WEEKDAY, day) % 7
     return CronPart(f"{weekday}#{nth.text}", (weekday,), ordinal=nth.text)
 
@@ -444,7 +454,9 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
     """
     match = _SPREAD.fullmatch(base.text)
     if match is None:
-        base.refuse(f"{base.shown!r} is not a valid {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
+        base.refuse(
+            f"{base.shown!r} is not a valid {field.noun}", "use H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H"
+        )
     if not name:
         base.refuse(f"{base.text[0]} spreads jobs by their names, but no name was given", "give the job's name")
     low, high = field.low, field.high if step else field.spread_high

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from meshcron.errors import InvalidRequest
 
-EXAMPLES = "2026-12-25, or 2026-12-24..2027-01-02 for several days"
+DATE_HINT = "write a date such as 2026-12-25, or 2026-12-24..2027-01-02 for several days"
 
 PREAMBLE_LINES_MAX = 20
 """The number of leading lines that are searched for the header of a table."""
@@ -141,10 +141,10 @@ def _day(word: str, row: _Row) -> date:
         return date.fromisoformat(word.replace("/", "-"))
     except ValueError:
         why = f"line {row.number}: there is no day {word} ({_shown(row)})"
-        raise InvalidRequest("text", why, EXAMPLES) from None
+        raise InvalidRequest("text", why, DATE_HINT) from None
 
 
-def _wrong(row: _Row, why: str, hint: str = EXAMPLES) -> InvalidRequest:
+def _wrong(row: _Row, why: str, hint: str = DATE_HINT) -> InvalidRequest:
     return InvalidRequest("text", f"line {row.number}: {_shown(row)} {why}", hint)
 
 

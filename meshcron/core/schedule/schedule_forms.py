@@ -21,13 +21,13 @@ NICKNAMES: Final = {
 }
 """The cron fields that each nickname stands for. The nicknames are those of crontab(5), and Dkron's @minutely."""
 
-_DURATION_HINT: Final = "such as 90s, 5m, 1h30m or 1d"
+_DURATION_HINT: Final = "use a duration such as 90s, 5m, 1h30m or 1d"
 _SECOND_NS: Final = 1_000_000_000
 
 # The maximum period: a century, so that a time plus a period stays representable. robfig/cron allows 292 years.
 PERIOD_SECONDS_MAX: Final = 36_525 * 86_400
 
-_RFC3339_HINT: Final = "RFC 3339 with an offset, such as 2030-01-31T18:00:00Z or 2030-01-31T18:00:00+01:00"
+_RFC3339_HINT: Final = "use RFC 3339 with an offset, such as 2030-01-31T18:00:00Z or 2030-01-31T18:00:00+01:00"
 
 
 def read_period(token: CronToken) -> int:

@@ -25,7 +25,7 @@ DAY_S = 86_400
 _ZONE_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(?:/[A-Za-z0-9_+-]{1,31}){0,2}")
 _ZONE_REFUSED = re.compile(r"(?:right/|posix/|localtime$|posixrules$|Factory$)")
 
-_HINT = "a name of the tz database, such as Europe/Berlin or UTC"
+_HINT = "use a name from the tz database, such as Europe/Berlin or UTC"
 EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 
 EPOCH_WEEKDAY = 3

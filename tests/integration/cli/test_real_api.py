@@ -87,7 +87,10 @@ def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
             ["history", "--since", "soon"],
             '--since: "soon" is not a time. Try: 2h, yesterday, 2030-01-31 or "2030-01-31 20:00"',
         ),
-        (["add", "x", "60 * * * *", "--", "true"], "schedule: minute 60 is above 59 (column 3); valid values are 0-59"),
+        (
+            ["add", "x", "60 * * * *", "--", "true"],
+            "schedule: minute 60 is above 59 (column 3); use a value from 0 to 59",
+        ),
     ],
 )
 def test_validation_errors_name_the_invalid_field(cli: Cli, args: list[str], line: str) -> None:
