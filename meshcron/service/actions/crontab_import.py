@@ -116,7 +116,7 @@ class ImportPlan:
         """`body`: as `POST /v1/import` takes it. `own_agent` is the default machine. Raises InvalidRequest."""
         text = body.get("crontab")
         if not isinstance(text, str):
-            raise InvalidRequest("crontab", "is missing", "the text of the crontab")
+            raise InvalidRequest("crontab", "is missing", "send the text of the crontab")
         if text.count("\n") > LINES_MAX:
             raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "split the crontab")
         crontab.refuse_anacrontab(text)
@@ -132,7 +132,7 @@ class ImportPlan:
         self._standalone = fields.flag(body.get("standalone") or False, "standalone")
         taken = body.get("taken") or []
         if not isinstance(taken, list):
-            raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
+            raise InvalidRequest("taken", "must be an array", 'use an array such as ["backup-db1"]')
         self._taken = {fields.name(name, "taken") for name in taken}
         """The names of the jobs that belong to earlier lines or crontabs. No two lines get the same job."""
         self._stored: dict[tuple[str, str], list[Job]] = {}

@@ -98,9 +98,9 @@ def plan_as_of(
     caller.check_job(0)  # refuses every job token
     as_of_us, now_us = whole_second_us(as_of_us), service.cluster.cluster_wall_us()
     if as_of_us <= 0:
-        raise InvalidRequest("time", "must be a time after 1970-01-01", "RFC 3339, e.g. 2026-01-31T02:00:00Z")
+        raise InvalidRequest("time", "must be a time after 1970-01-01", "use RFC 3339, such as 2026-01-31T02:00:00Z")
     if as_of_us > now_us:
-        raise InvalidRequest("time", "is in the future", f"a time up to {instant_text(whole_second_us(now_us))}")
+        raise InvalidRequest("time", "is in the future", f"choose a time up to {instant_text(whole_second_us(now_us))}")
     return _checked(service, caller, Rerun(name, env, on, as_of_us))
 
 

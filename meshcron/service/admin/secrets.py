@@ -44,7 +44,7 @@ class Secrets(Resources):
     def _valid_value(self, value: object) -> str:
         if not isinstance(value, str):
             raise InvalidRequest(
-                "value", "is missing, or is not a string", '{"value": "..."}; encode binary data as base64'
+                "value", "is missing, or is not a string", 'send {"value": "..."}; encode binary data as base64'
             )
         if len(value.strip()) < VALUE_CHARS_MIN:
             why = f"has fewer than {VALUE_CHARS_MIN} characters, so it could not be masked in the output of jobs"

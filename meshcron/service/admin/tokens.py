@@ -77,7 +77,7 @@ class Tokens:
         now_us, secret = self._wall_clock_us(), new_secret()
         expires_us = form.expires_wall_us or (now_us + form.expires_in_us if form.expires_in_us else 0)
         if expires_us and expires_us <= now_us:
-            raise InvalidRequest("expires_at", "has passed", "a time in the future")
+            raise InvalidRequest("expires_at", "has passed", "choose a time in the future")
         token = Token(
             id=new_id(),
             name=form.name,

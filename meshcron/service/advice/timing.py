@@ -72,7 +72,7 @@ def late_first_run(service: Service, job: Job) -> Iterator[Advice]:
     first_us = first_tick(service, job, (view.created_wall_us if view else now_us) + SECOND_US)
     if now_us < job.starts_at_wall_us + DAY_US <= first_us:
         text = f"@every counts from the job's creation, not from starts_at, so it first runs at {time_words(first_us)}"
-        yield Advice("starts_at", text, ("a cron expression; for every second Monday, '0 3 * * MON' with weeks 2",))
+        yield Advice("starts_at", text, ("use a cron expression; for every second Monday, '0 3 * * MON' with weeks 2",))
 
 
 def skipped_working_day(job: Job) -> Iterator[Advice]:

@@ -78,7 +78,7 @@ def text(value: object, path: str, most: int = TEXT_CHARS_MAX) -> str:
     """A multi-line string. Tabs and line breaks are the only control characters allowed."""
     found = _string(value, path, most)
     if _NOT_IN_TEXT.search(found):
-        raise InvalidRequest(path, "contains a control character", "only tabs and line breaks are allowed")
+        raise InvalidRequest(path, "contains a control character", "remove it; only tabs and line breaks are allowed")
     return found
 
 
@@ -132,7 +132,7 @@ def flag_word(value: object, path: str) -> bool:
     if word in ("false", "0", "f"):
         return False
     if isinstance(value, str):
-        raise InvalidRequest(path, f"{printable(value)!r} is neither true nor false", "true or false")
+        raise InvalidRequest(path, f"{printable(value)!r} is neither true nor false", "write true or false")
     return flag(value, path)
 
 
@@ -143,9 +143,11 @@ def whole(least: int, most: int) -> Check[int]:
         if isinstance(value, float) and value.is_integer():
             value = int(value)
         if isinstance(value, bool) or not isinstance(value, int):
-            raise InvalidRequest(path, f"must be an integer, not {kind(value)}", f"{least} to {most}")
+            raise InvalidRequest(
+                path, f"must be an integer, not {kind(value)}", f"use an integer from {least} to {most}"
+            )
         if not least <= value <= most:
-            raise InvalidRequest(path, f"is not between {least} and {most}", f"{least} to {most}")
+            raise InvalidRequest(path, f"is not between {least} and {most}", f"use an integer from {least} to {most}")
         return value
 
     return check
@@ -157,9 +159,9 @@ def number(least: float, most: float) -> Check[float]:
 
     def check(value: object, path: str) -> float:
         if isinstance(value, bool) or not isinstance(value, int | float):
-            raise InvalidRequest(path, f"must be a number, not {kind(value)}", f"{low} to {high}")
+            raise InvalidRequest(path, f"must be a number, not {kind(value)}", f"use a number from {low} to {high}")
         if not least <= value <= most:
-            raise InvalidRequest(path, f"is not between {low} and {high}", f"{low} to {high}")
+            raise InvalidRequest(path, f"is not between {low} and {high}", f"use a number from {low} to {high}")
         return float(value)
 
     return check
@@ -175,9 +177,9 @@ def choice(*words: str) -> Check[str]:
 
     def check(value: object, path: str) -> str:
         if not isinstance(value, str):
-            raise InvalidRequest(path, f"must be a string, not {kind(value)}", "one of " + ", ".join(words))
+            raise InvalidRequest(path, f"must be a string, not {kind(value)}", "use one of " + ", ".join(words))
         if value not in words:
-            raise InvalidRequest(path, f"{printable(value)!r} is not known", "one of " + ", ".join(words))
+            raise InvalidRequest(path, f"{printable(value)!r} is not known", "use one of " + ", ".join(words))
         return value
 
     return check
@@ -186,15 +188,21 @@ def choice(*words: str) -> Check[str]:
 def duration(value: object, path: str) -> int:
     """A Go duration such as `1h30m`, or seconds as a number; in microseconds. "" = 0."""
     if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise InvalidRequest(path, f"must be a duration, not {kind(value)}", '"10s", "1h30m" or seconds')
+        raise InvalidRequest(
+            path,
+            f"must be a duration, not {kind(value)}",
+            'use a duration such as "10s" or "1h30m", or a number of seconds',
+        )
     if not isinstance(value, str):
         if not 0 <= value <= DURATION_US_MAX / SECOND_US:
-            raise InvalidRequest(path, "is out of range", f"0s to {in_words(DURATION_US_MAX)}")
+            raise InvalidRequest(path, "is out of range", f"use a duration from 0s to {in_words(DURATION_US_MAX)}")
         return int(float(value) * SECOND_US + 0.5)
     if not value.strip():
         return 0
     if len(value) > DURATION_CHARS_MAX:
-        raise InvalidRequest(path, "is too long for a duration", '"10s", "1h30m" or seconds')
+        raise InvalidRequest(
+            path, "is too long for a duration", 'use a duration such as "10s" or "1h30m", or a number of seconds'
+        )
     return int(_go_duration(path, value.strip() + ("s" if _NUMBER.fullmatch(value.strip()) else "")))
 
 
@@ -202,7 +210,7 @@ def deadline(value: object, path: str) -> int:
     """A start deadline. It must be at least a second, or no run would ever start in time."""
     span_us = duration(value, path)
     if span_us < SECOND_US:
-        raise InvalidRequest(path, "is less than a second: no run would ever start in time", 'at least "1s"')
+        raise InvalidRequest(path, "is less than a second: no run would ever start in time", 'use at least "1s"')
     return span_us
 
 
@@ -210,7 +218,7 @@ def duration_or_never(value: object, path: str) -> int:
     """A duration of at least a second, 0, or the word `never` (INDEFINITE_US)."""
     if isinstance(value, str) and value.strip().lower() == NEVER:
         return INDEFINITE_US
-    hint = f'a duration such as "7d" or "36h", or "{NEVER}"'
+    hint = f'use a duration such as "7d" or "36h", or "{NEVER}"'
     try:
         span_us = duration(value, path)
     except InvalidRequest as error:
@@ -223,11 +231,13 @@ def duration_or_never(value: object, path: str) -> int:
 def instant(value: object, path: str) -> int:
     """An RFC 3339 time; in microseconds since 1970, 0 for never."""
     if not isinstance(value, str):
-        raise InvalidRequest(path, f"must be a time, not {kind(value)}", "RFC 3339, e.g. 2030-01-31T12:00:00Z")
+        raise InvalidRequest(path, f"must be a time, not {kind(value)}", "use RFC 3339, such as 2030-01-31T12:00:00Z")
     try:
         return instant_us(value) if value else 0
     except ValueError as error:
-        raise InvalidRequest(path, str(error), "RFC 3339 with an offset, e.g. 2030-01-31T12:00:00+01:00") from None
+        raise InvalidRequest(
+            path, str(error), "use RFC 3339 with an offset, such as 2030-01-31T12:00:00+01:00"
+        ) from None
 
 
 def email(value: object, path: str) -> str:
@@ -235,7 +245,9 @@ def email(value: object, path: str) -> str:
     found = line()(value, path)
     for address in found.split(",") if found.strip() else ():
         if not MAIL_ADDRESS.fullmatch(address.strip()):
-            raise InvalidRequest(path, f"{printable(address)!r} is not an address", "ops@example.org")
+            raise InvalidRequest(
+                path, f"{printable(address)!r} is not an address", "use an address such as ops@example.org"
+            )
     return found.strip()
 
 
@@ -243,7 +255,7 @@ def account(value: object, path: str) -> str:
     """The name of a Unix user. Empty means the agent's user."""
     found = _string(value, path, LINE_CHARS_MAX)
     if found and not _ACCOUNT.fullmatch(found):
-        raise InvalidRequest(path, "is not the name of a user", "one name without spaces, colons, slashes")
+        raise InvalidRequest(path, "is not the name of a user", "use one name without spaces, colons or slashes")
     return found
 
 
@@ -266,9 +278,11 @@ def container(value: object, path: str) -> str:
 def umask(value: object, path: str) -> str:
     """A file mode creation mask, as three octal digits; "" is fine. A number is refused: 22 could mean 022 or 026."""
     if not isinstance(value, str):
-        raise InvalidRequest(path, f"must be a string, not {kind(value)}", 'octal digits in quotes, such as "022"')
+        raise InvalidRequest(
+            path, f"must be a string, not {kind(value)}", 'write octal digits in quotes, such as "022"'
+        )
     if value and not re.fullmatch("0?[0-7]{1,3}", value):
-        raise InvalidRequest(path, f"{printable(value)!r} is not a umask", "three octal digits, such as 022")
+        raise InvalidRequest(path, f"{printable(value)!r} is not a umask", "use three octal digits, such as 022")
     return value and f"{int(value, 8):03o}"
 
 
@@ -276,7 +290,7 @@ def timezone(value: object, path: str) -> str:
     """A name of the time zone database; whether it exists is checked with the schedule."""
     found = _string(value, path, LINE_CHARS_MAX)
     if found and not _ZONE.fullmatch(found):
-        raise InvalidRequest(path, f"{printable(found)!r} is not a time zone", "e.g. Europe/Berlin")
+        raise InvalidRequest(path, f"{printable(found)!r} is not a time zone", "use a name such as Europe/Berlin")
     return found
 
 
@@ -305,7 +319,7 @@ def tags(value: object, path: str) -> dict[str, str]:
             raise InvalidRequest(
                 where,
                 f"{printable(tag)!r} has no valid count after the colon",
-                f'"web:2", with a count from 1 to {COUNT_MAX}',
+                f'use a count from 1 to {COUNT_MAX}, such as "web:2"',
             )
     return found
 
@@ -317,7 +331,7 @@ TAG_CHANGES_MAX = 100
 def tag_changes(body: Mapping[str, object]) -> dict[str, str | None]:
     """Tags to assign to a machine; None removes one. They follow the rules of the configuration key `tag`."""
     if len(body) > TAG_CHANGES_MAX:
-        raise InvalidRequest("tags", f"{len(body)} are too many for one request", f"at most {TAG_CHANGES_MAX}")
+        raise InvalidRequest("tags", f"{len(body)} are too many for one request", f"send at most {TAG_CHANGES_MAX}")
     tags = values.tags("tags", {key: "" if value is None else value for key, value in body.items()})
     for key, value in tags.items():
         if "=" in key or ":" in value:
@@ -343,7 +357,7 @@ def variable(value: object, path: str) -> str:
     """The name of an environment variable. The prefix MESHCRON_ is reserved."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if not _VARIABLE.fullmatch(found):
-        raise InvalidRequest(path, NOT_A_VARIABLE, "letters, digits and _")
+        raise InvalidRequest(path, NOT_A_VARIABLE, "use only letters, digits and _")
     if found.startswith(_OWN_VARIABLES):
         raise InvalidRequest(path, f"names that start with {_OWN_VARIABLES} are set by the agent", "rename it")
     return found
@@ -369,22 +383,22 @@ def configs(value: object, path: str) -> dict[str, dict[str, str]]:
 def items(value: object, path: str, check: Check[T]) -> tuple[T, ...]:
     """A list whose items each pass `check`."""
     if not isinstance(value, list):
-        raise InvalidRequest(path, f"must be an array, not {kind(value)}", "[...]")
+        raise InvalidRequest(path, f"must be an array, not {kind(value)}", "write it as [...]")
     if len(value) > ITEMS_MAX:
-        raise InvalidRequest(path, f"has more than {ITEMS_MAX} items", f"at most {ITEMS_MAX}")
+        raise InvalidRequest(path, f"has more than {ITEMS_MAX} items", f"use at most {ITEMS_MAX} items")
     return tuple(check(item, f"{path}.{at}") for at, item in enumerate(value))
 
 
 def members(value: object, path: str) -> JsonObject:
     """An object with printable, non-empty keys, without its null members (null = absent)."""
     if not isinstance(value, dict):
-        raise InvalidRequest(path, f"must be an object, not {kind(value)}", "{...}")
+        raise InvalidRequest(path, f"must be an object, not {kind(value)}", "write it as {...}")
     if len(value) > ITEMS_MAX:
-        raise InvalidRequest(path, f"has more than {ITEMS_MAX} members", f"at most {ITEMS_MAX}")
+        raise InvalidRequest(path, f"has more than {ITEMS_MAX} members", f"use at most {ITEMS_MAX} members")
     for key in value:
         if not key or len(key) > LINE_CHARS_MAX or not key.isprintable():
             raise InvalidRequest(
-                f"{path}.{printable(key)}", "is not a valid key", f"1-{LINE_CHARS_MAX} printable characters"
+                f"{path}.{printable(key)}", "is not a valid key", f"use 1 to {LINE_CHARS_MAX} printable characters"
             )
     return {key: item for key, item in value.items() if item is not None}
 
@@ -393,7 +407,7 @@ def _string(value: object, path: str, most: int) -> str:
     if not isinstance(value, str):
         raise InvalidRequest(path, f"must be a string, not {kind(value)}", "put it in quotes")
     if len(value) > most:
-        raise InvalidRequest(path, f"is longer than {most} characters", f"at most {most}")
+        raise InvalidRequest(path, f"is longer than {most} characters", f"shorten it to at most {most} characters")
     return value
 
 

@@ -56,7 +56,9 @@ def _env_line(value: object, path: str) -> dict[str, str]:
         return fields.env(value, path)
     pairs = [pair.partition("=") for pair in fields.text(value, path).split(",") if pair]
     if any(not equals for _, equals, _ in pairs):
-        raise InvalidRequest(path, "contains an entry without =", '"A=1,B=2", or "env" of the job as an object')
+        raise InvalidRequest(
+            path, "contains an entry without =", 'write "A=1,B=2", or give "env" of the job as an object'
+        )
     return fields.env({key: item for key, _, item in pairs}, path)
 
 
@@ -229,14 +231,16 @@ def token_form(body: JsonObject) -> TokenForm:
     given = {key: value for key, value in body.items() if value is not None}
     for key in ("name", "jobs" if "jobs" in given or given.get("role") == JOB_ROLE else "role"):
         if key not in given:
-            raise MissingField(key, f"a name, and jobs or one of the roles {', '.join(ROLES)}")
+            raise MissingField(key, f"give a name, and jobs or one of the roles {', '.join(ROLES)}")
     if "expires_at" in given and "expires_in" in given:
         raise InvalidRequest("expires_in", "cannot be used together with expires_at", "send one of the two")
     expires_in_us = fields.duration(given.get("expires_in", 0), "expires_in")
     if "expires_in" in given and not expires_in_us:
         # Internally 0 means "never". A request for a lifetime of zero must not get a token that never expires.
         raise InvalidRequest(
-            "expires_in", "has a length of zero", "such as 90d; leave it out for a token that never expires"
+            "expires_in",
+            "has a length of zero",
+            "use a duration such as 90d, or leave it out for a token that never expires",
         )
     jobs = _token_jobs(given) if "jobs" in given else ()
     role: Any = RANKS[0] if jobs else fields.choice(*ROLES)(given["role"], "role")
@@ -378,12 +382,12 @@ def _resets(body: JsonObject) -> Changes:
 def _whole_job(job: Job, name: str | None) -> Job:
     """Checks the rules that involve several fields."""
     if not job.name:
-        raise MissingField("name", 'e.g. "name": "backup"')
+        raise MissingField("name", 'add it, such as "name": "backup"')
     if name is not None and job.name != name:
         raise InvalidRequest("name", f"is not the name in the path, {name!r}", "to rename a job, use meshcron rename")
     if not job.schedule.strip():
         if not job.parent_jobs:
-            raise MissingField("schedule", 'e.g. "0 15 * * * *", "@every 10s", or a parent_job')
+            raise MissingField("schedule", 'add a schedule such as "0 15 * * * *" or "@every 10s", or a parent_job')
         job = msgspec.structs.replace(job, schedule=MANUALLY)
     if job.is_monitor:
         _check_monitor(job)
@@ -392,13 +396,15 @@ def _whole_job(job: Job, name: str | None) -> Job:
     elif job.executor == "http":
         job = http_jobs.checked(job)
     elif not job.command.strip():
-        raise MissingField("command", 'e.g. "command": "/usr/bin/uptime"')
+        raise MissingField("command", 'add it, such as "command": "/usr/bin/uptime"')
     if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
         raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "remove one of the two")
     if job.name in job.parent_jobs:
-        raise InvalidRequest("parent_jobs", "names the job itself", "a job cannot wait for itself")
+        raise InvalidRequest(
+            "parent_jobs", "names the job itself", "remove it from the list, because a job cannot wait for itself"
+        )
     if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:
-        raise InvalidRequest("expires_at", "is not after starts_at", "or the job could never run")
+        raise InvalidRequest("expires_at", "is not after starts_at", "choose a later time, or the job can never run")
     _check_conditions(job)
     _check_container(job)
     _check_warning_codes(job)
@@ -501,4 +507,4 @@ def _check_size(job: Job) -> None:
     sizes = {key: len(views.encode(value)) for key, value in views.definition(job).items()}
     sizes["executor_config"] = len(views.encode(job.executor_config))  # without what repeats other keys
     largest = max(sizes, key=lambda key: sizes[key])
-    raise TooLarge(largest, f"makes the job {size} bytes", f"the limit for a job is {JOB_BYTES_MAX}")
+    raise TooLarge(largest, f"makes the job {size} bytes", f"reduce the job to at most {JOB_BYTES_MAX} bytes")

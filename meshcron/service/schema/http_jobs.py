@@ -23,7 +23,7 @@ _URL = job_json.reader(ALL_FIELDS["executor_config.url"])
 _PATTERN = job_json.reader(ALL_FIELDS["executor_config.expectBody"])
 
 HEADERS = "executor_config.headers"
-HEADERS_HINT = '["Content-Type: application/json"]'
+HEADERS_HINT = 'use an array such as ["Content-Type: application/json"]'
 
 _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+ *:[^\x00-\x08\x0a-\x1f]*", re.ASCII)
 _CODES = re.compile(r" *[1-5][0-9]{2}( *, *[1-5][0-9]{2})* *")
@@ -56,9 +56,13 @@ def checked(job: Job) -> Job:
     _check_url(config.get("url", ""), "executor_config.url")
     _PATTERN(config.get("expectBody", ""), "executor_config.expectBody")
     if not _METHOD.fullmatch(config.get("method", "")):
-        raise InvalidRequest("executor_config.method", "is not an HTTP method", "GET, POST, PUT or DELETE")
+        raise InvalidRequest("executor_config.method", "is not an HTTP method", "use GET, POST, PUT or DELETE")
     if not _CODES.fullmatch(config.get("expectCode") or "200"):
-        raise InvalidRequest("executor_config.expectCode", "is not a list of status codes", '"200" or "200,204"')
+        raise InvalidRequest(
+            "executor_config.expectCode",
+            "is not a list of status codes",
+            'use a code such as "200", or a list such as "200,204"',
+        )
     fields.flag_word(config.get("tlsNoVerifyPeer") or "false", "executor_config.tlsNoVerifyPeer")
     if not config.get("headers"):
         return job
@@ -77,7 +81,7 @@ def literal_credentials(job: Job) -> list[str]:
 
 
 def _check_url(url: str, path: str) -> None:
-    hint = "such as https://example.org/cron"
+    hint = "use an address such as https://example.org/cron"
     if not _URL(url, path):
         raise MissingField(path, hint)
     if _VARIABLE.match(url):  # the whole address may be a secret

@@ -96,7 +96,9 @@ def _list(kind: types.List, field: Field) -> Check[tuple[object, ...]]:
             value = [element for element in value if element != ""]  # `set --skip ''` clears the list
         found = fields.items(value, path, item)
         if kind.if_empty and not found:
-            raise InvalidRequest(path, f"is empty: {kind.if_empty}", json.dumps(default_of(field)))
+            raise InvalidRequest(
+                path, f"is empty: {kind.if_empty}", f"use a list such as {json.dumps(default_of(field))}"
+            )
         return found if isinstance(kind.item, types.Integer) else tuple(dict.fromkeys(found))
 
     return check

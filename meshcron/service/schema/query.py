@@ -46,7 +46,7 @@ class Paging(Struct, frozen=True):
             return self.of(rows)
         columns = [key for key in rows[0] if any(isinstance(row[key], str | int | float) for row in rows)]
         if self.sort not in columns:
-            raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join(columns))
+            raise InvalidRequest("_sort", "is not a column to sort by", "use one of " + ", ".join(columns))
         value: Callable[[Row], Any] = itemgetter(self.sort)  # all of one type, or None
         return self.of(sorted(rows, key=lambda row: (value(row) is not None, value(row))))
 
@@ -82,7 +82,9 @@ class Query:
         if given is None:
             return None
         if not re.fullmatch(r"-?[0-9]{1,20}", given):
-            raise InvalidRequest(name, f"{printable(given)!r} is not an integer", f"{least} to {most}")
+            raise InvalidRequest(
+                name, f"{printable(given)!r} is not an integer", f"use an integer from {least} to {most}"
+            )
         return fields.whole(least, most)(int(given), name)
 
     def flag(self, name: str) -> bool | None:
@@ -100,7 +102,7 @@ class Query:
         for pair in filter(None, self.all(name) + self.all(f"{name}[]")):  # axios adds `[]` to the name of a list
             key, equals, value = pair.partition("=")
             if not equals:
-                hint = f"{name}=KEY=VALUE or {name}[KEY]=VALUE"
+                hint = f"write {name}=KEY=VALUE or {name}[KEY]=VALUE"
                 raise InvalidRequest(name, f"{printable(pair)!r} does not have the form KEY=VALUE", hint)
             yield key, value
         for argument in self._arguments:
@@ -118,12 +120,12 @@ class Query:
         start = self.whole("_start") or 0
         end = self.whole("_end")
         if end is not None and end < start:
-            raise InvalidRequest("_end", "is less than _start", "the number of the first item after the page")
+            raise InvalidRequest("_end", "is less than _start", "use the number of the first item after the page")
         order = (self.text("_order") or ("DESC" if descending else "ASC")).upper()
         fields.choice("ASC", "DESC")(order, "_order")
         sort = self.text("_sort") or ""
         if sort and columns is not None and sort not in columns:
-            hint = "one of " + ", ".join(sorted(columns)) if columns else "leave it out"
+            hint = "use one of " + ", ".join(sorted(columns)) if columns else "leave it out"
             raise InvalidRequest("_sort", "is not a column to sort by", hint)
         return Paging(start=start, end=end, sort=sort, descending=order == "DESC")
 

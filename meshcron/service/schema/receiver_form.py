@@ -116,7 +116,7 @@ def _event_types(value: object, kind: str) -> Any:
 def _digest(value: object) -> str:
     text = fields.line()(value, "digest").strip()
     if text and not _DIGEST.fullmatch(text):
-        raise InvalidRequest("digest", "is not a time of day", "07:00")
+        raise InvalidRequest("digest", "is not a time of day", "use a time such as 07:00")
     return text.rjust(5, "0") if text else ""
 
 
@@ -125,7 +125,7 @@ def _timezone(value: object) -> str:
     try:
         return name and ZoneInfo(name).key
     except (KeyError, ValueError, OSError):
-        raise InvalidRequest("timezone", f"{name!r} is not a time zone", "e.g. Europe/Berlin") from None
+        raise InvalidRequest("timezone", f"{name!r} is not a time zone", "use a name such as Europe/Berlin") from None
 
 
 def _check(receiver: Receiver) -> None:
@@ -154,7 +154,9 @@ def _check_mail(receiver: Receiver) -> None:
     recipients(receiver.to)
     server = receivers.mail_server(receiver.server)
     if receiver.password and not server.user:
-        raise InvalidRequest("server", "has no user name for the password", "smtp://USER@mail.example.org:587")
+        raise InvalidRequest(
+            "server", "has no user name for the password", "add the user name, as in smtp://USER@mail.example.org:587"
+        )
     if receiver.digest and not receiver.to:
         raise InvalidRequest("digest", "needs an address: the owners of jobs get no summary", "specify an address")
 
@@ -181,4 +183,4 @@ def _check_ping(receiver: Receiver) -> None:
 
 def _check_apprise(receiver: Receiver) -> None:
     if "://" not in receiver.to:
-        raise InvalidRequest("to", "is not an Apprise URL", "such as tgram://TOKEN/CHAT")
+        raise InvalidRequest("to", "is not an Apprise URL", "use a URL such as tgram://TOKEN/CHAT")

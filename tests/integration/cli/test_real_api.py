@@ -77,7 +77,7 @@ def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
         ),
         (
             ["add", "x", "@daily", "--tag", "role=web:0", "--", "true"],
-            "tags.role: 'web:0' has no valid count after the colon; \"web:2\", with a count from 1 to 1000000",
+            "tags.role: 'web:0' has no valid count after the colon; use a count from 1 to 1000000, such as \"web:2\"",
         ),
         (
             ["add", "x", "@daily", "--env", "MESHCRON_JOB=x", "--", "true"],

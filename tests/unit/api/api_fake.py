@@ -540,7 +540,7 @@ class FakeCluster(FakeNotifications):
 
     def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
         if "60" in schedule:
-            raise InvalidSchedule("minute 60 is above 59", "0-59", column=3)
+            raise InvalidSchedule("minute 60 is above 59", "use a value from 0 to 59", column=3)
         words = f"{self.words}, as in a crontab" if crontab_days else self.words
         ticks = tuple(NOW_US + i * self.step_us for i in range(count))
         return Explained(schedule, timezone or "UTC", words, ticks, self.step_us if self.is_even else 0)

@@ -49,7 +49,7 @@ def test_token_with_zero_lifetime_is_rejected(admin: Client, cluster: FakeCluste
     """Regression test: a lifetime of zero once created a token that never expired."""
     response = admin("POST", "/v1/tokens", {"name": "ci", "role": "viewer", "expires_in": zero_duration})
     assert (response.status, response.error["field"]) == (400, "expires_in")
-    assert response.error["hint"] == "such as 90d; leave it out for a token that never expires"
+    assert response.error["hint"] == "use a duration such as 90d, or leave it out for a token that never expires"
     assert not cluster.commands
 
 

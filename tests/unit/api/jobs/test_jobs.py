@@ -139,7 +139,7 @@ def test_invalid_schedule_is_rejected_with_message_hint_and_column(admin: Client
         "code": "invalid_schedule",
         "message": "minute 60 is above 59",
         "field": "schedule",
-        "hint": "0-59",
+        "hint": "use a value from 0 to 59",
         "column": 3,
     }
     assert not cluster.commands
@@ -437,4 +437,4 @@ def test_job_list_includes_recent_runs_on_request(admin: Client, cluster: FakeCl
     assert "recent" not in admin("GET", "/v1/jobs").json[0]
     for wrong in ("0", "101", "x"):
         response = admin("GET", f"/v1/jobs?recent={wrong}")
-        assert (response.status, response.error["hint"]) == (400, "1 to 100")
+        assert (response.status, response.error["hint"]) == (400, "use an integer from 1 to 100")

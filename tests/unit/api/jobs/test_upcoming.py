@@ -53,7 +53,11 @@ def test_upcoming_list_is_bounded_for_jobs_that_run_every_second(admin: Client, 
 @pytest.mark.parametrize("hours", ["x", "0", "-1", "169", "1.5", ""])
 def test_invalid_upcoming_hours_are_rejected_with_the_allowed_range(admin: Client, hours: str) -> None:
     response = admin("GET", f"/v1/upcoming?hours={hours}")
-    assert (response.status, response.error["field"], response.error["hint"]) == (400, "hours", "1 to 168")
+    assert (response.status, response.error["field"], response.error["hint"]) == (
+        400,
+        "hours",
+        "use an integer from 1 to 168",
+    )
 
 
 def test_the_match_endpoint_lists_the_online_agents_that_have_the_given_tags(

@@ -112,7 +112,7 @@ def test_the_limit_of_a_duration_is_stated_once_in_days(value: object) -> None:
     with pytest.raises(InvalidRequest) as caught:
         fields.duration(value, "expires_in")
     assert caught.value.why.endswith("is out of range")
-    assert caught.value.hint == "0s to 366 days"
+    assert caught.value.hint == "use a duration from 0s to 366 days"
 
 
 def test_error_names_the_invalid_map_key_or_list_index() -> None:
