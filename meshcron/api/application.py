@@ -50,7 +50,9 @@ from meshcron.service.schema.bodies import printable
 from meshcron.service.schema.views import encode
 
 SIZE_HINTS = {
-    **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),
+    **dict.fromkeys(
+        ("jobs", "exec"), f"reduce the job to at most {JOB_BYTES_MAX} bytes, including its command and payload"
+    ),
     "import": "split the crontab",
     **{f"{name}s": kind.size.hint for name, kind in KINDS.items() if kind.size},
 }
@@ -231,7 +233,9 @@ class RequestGuard(HTTPMessageDelegate):
 
     def _too_large(self) -> TooLarge:
         most = self._bytes_max
-        return TooLarge("body", f"is larger than {most} bytes", SIZE_HINTS.get(self._resource, f"at most {most}"))
+        return TooLarge(
+            "body", f"is larger than {most} bytes", SIZE_HINTS.get(self._resource, f"send at most {most} bytes")
+        )
 
     def _refuse(self, error: Exception, *, close: bool = False) -> Awaitable[None] | None:
         """Like `_reject`, but first records a ping whose body is too large. It may report a failure."""

@@ -63,7 +63,9 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
         return
     media_type = headers.get("Content-Type", "").partition(";")[0].strip().lower()
     if media_type != JSON_TYPE:
-        raise Unsupported("Content-Type", f"a body without a token must be {JSON_TYPE}", f"Content-Type: {JSON_TYPE}")
+        raise Unsupported(
+            "Content-Type", f"a body without a token must be {JSON_TYPE}", f"send the header Content-Type: {JSON_TYPE}"
+        )
 
 
 def _host_is_local_address(request: HTTPServerRequest) -> bool:

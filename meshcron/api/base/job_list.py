@@ -252,7 +252,7 @@ class JobLists:
         """Names of the jobs on the page that a query asks for, and how many jobs pass its filters."""
         page = query.page()
         if page.sort not in {"", STATUS} and page.sort not in COLUMNS:
-            raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join((*COLUMNS, STATUS)))
+            raise InvalidRequest("_sort", "is not a column to sort by", "use one of " + ", ".join((*COLUMNS, STATUS)))
         wanted, names = self._filter(query), self._service.job_names()
         if wanted is None and _by_name(page):
             return _part(names, page), len(names)

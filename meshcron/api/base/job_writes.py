@@ -24,7 +24,7 @@ from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.text.times import instant_text
 
-HINT = 'the ETag that GET returned, with its quotes: "7"'
+HINT = 'send the ETag that GET returned, with its quotes: "7"'
 
 _TAG = re.compile(r'(W/)?"([\x21\x23-\x7e\x80-\xff]*)"')
 _SEPARATOR = re.compile(r"[ \t]*(?:,[ \t]*)*")

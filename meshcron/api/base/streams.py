@@ -95,7 +95,9 @@ class ApiStream(IOStream):
         if count and self._fresh:
             self._fresh = False
             if buf[0] == TLS_HANDSHAKE and not isinstance(self, SSLIOStream):
-                wrong = InvalidRequest("request", "this port serves HTTP, not HTTPS", "http:// in front of the address")
+                wrong = InvalidRequest(
+                    "request", "this port serves HTTP, not HTTPS", "put http:// in front of the address"
+                )
                 raise UnsatisfiableReadError from wrong
         return count
 
@@ -124,7 +126,9 @@ class ApiTlsStream(ApiStream, SSLIOStream):
     def close(self, exc_info: Any = False) -> None:
         """Closes the connection. A client that spoke plain HTTP first gets an error in plain HTTP."""
         if not self.closed() and isinstance(exc_info, ssl.SSLError) and exc_info.reason == "HTTP_REQUEST":
-            wrong = InvalidRequest("request", "this port serves HTTPS, not HTTP", "https:// in front of the address")
+            wrong = InvalidRequest(
+                "request", "this port serves HTTPS, not HTTP", "put https:// in front of the address"
+            )
             with suppress(OSError):
                 os.write(self.socket.fileno(), self._refusal(wrong))
             _linger(self.socket)

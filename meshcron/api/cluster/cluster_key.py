@@ -83,5 +83,5 @@ class RotateHandler(Handler):
         """Takes the fingerprint of the key to replace, so that a repeated request does not rotate twice."""
         given = self.body().get("fingerprint")
         if not given:
-            raise InvalidRequest("fingerprint", "is missing", "GET /v1/cluster-key shows it")
+            raise InvalidRequest("fingerprint", "is missing", "send the fingerprint that GET /v1/cluster-key returns")
         return Fingerprint(await self.context.rotator.rotate(fields.line()(given, "fingerprint"), self.actor, self.key))

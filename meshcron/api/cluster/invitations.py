@@ -76,10 +76,12 @@ def invitation_limits(body: JsonObject) -> tuple[int, int]:
     """The requested number of uses and lifetime. Raises InvalidRequest."""
     given = {key: value for key, value in body.items() if value is not None}
     if unknown := sorted(given.keys() - InvitationInput.__annotations__.keys()):  # never ignore a misspelled limit
-        raise InvalidRequest(unknown[0], "is not a field of an invitation", "the fields are uses and expires_in")
+        raise InvalidRequest(unknown[0], "is not a field of an invitation", "send only the fields uses and expires_in")
     lifetime_us = fields.duration(given["expires_in"], "expires_in") if "expires_in" in given else LIFETIME_US
     if not SECOND_US <= lifetime_us <= LIFETIME_MAX_US:
-        raise InvalidRequest("expires_in", f"is not between 1s and {LIFETIME_MAX_US // DAY_US}d", "such as 1h")
+        raise InvalidRequest(
+            "expires_in", f"is not between 1s and {LIFETIME_MAX_US // DAY_US}d", "use a duration such as 1h"
+        )
     return fields.whole(1, USES_MAX)(given.get("uses", 1), "uses"), lifetime_us
 
 

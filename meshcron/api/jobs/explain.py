@@ -40,7 +40,7 @@ class ExplainHandler(Handler):
         query = self.query
         schedule = query.text("schedule")
         if not schedule:
-            raise InvalidRequest("schedule", "is missing", "e.g. ?schedule=0+30+*+*+*+*")
+            raise InvalidRequest("schedule", "is missing", "add it to the URL, such as ?schedule=0+30+*+*+*+*")
         explained = self.context.service.schedules.explain(
             fields.line()(schedule, "schedule"),
             fields.timezone(query.text("timezone") or "", "timezone"),

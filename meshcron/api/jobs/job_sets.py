@@ -135,10 +135,10 @@ def _change_json(change: Change, job: Job, found: Sequence[Advice]) -> ChangeJso
 
 def _bodies(value: object) -> list[JsonObject]:
     if not isinstance(value, list):
-        raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "[{...}, ...]")
+        raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "write it as [{...}, ...]")
     if len(value) > SET_MAX:
         raise TooLarge("jobs", f"has more than {SET_MAX} jobs", f"send at most {SET_MAX} at once")
     for at, item in enumerate(value):
         if not isinstance(item, dict):
-            raise InvalidRequest(f"jobs.{at}", f"must be an object, not {kind(item)}", "{...}")
+            raise InvalidRequest(f"jobs.{at}", f"must be an object, not {kind(item)}", "write it as {...}")
     return value

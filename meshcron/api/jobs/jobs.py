@@ -186,7 +186,7 @@ class RenameHandler(Handler):
         """The job keeps its times, history, children and runs."""
         service, given = self.context.service, self.body().get("new_name")
         if given is None:
-            raise MissingField("new_name", 'e.g. "new_name": "backup-db"')
+            raise MissingField("new_name", 'add it, such as "new_name": "backup-db"')
         stored, new_name = service.find_job(fields.name(name, "name")), fields.name(given, "new_name")
         required = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
         result = await rename_job(service, self.caller, name, new_name, if_revision=required, key=self.key)

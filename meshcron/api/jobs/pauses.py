@@ -174,7 +174,7 @@ def _target(body: JsonObject) -> tuple[Sequence[str], str]:
     tag = fields.line()(body.get("tag") or "", "tag")
     key, equals, value = tag.partition("=")
     if tag and not (key.strip() and equals and value.strip()):
-        raise InvalidRequest("tag", "must have the form KEY=VALUE", '"role=web"')
+        raise InvalidRequest("tag", "must have the form KEY=VALUE", 'use a tag such as "role=web"')
     if jobs and tag:
         raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
     return jobs, tag
@@ -187,11 +187,11 @@ def until_of(body: JsonObject, now_us: int) -> int:
     if body.get("for") is not None:
         length_us = fields.duration(body["for"], "for")
         if not length_us:
-            raise InvalidRequest("for", "has a length of zero", 'such as "2h"')
+            raise InvalidRequest("for", "has a length of zero", 'use a duration such as "2h"')
         return now_us + length_us
     until_us = fields.instant(body.get("until") or "", "until")
     if 0 < until_us <= now_us:
-        raise InvalidRequest("until", "has passed", "a time in the future")
+        raise InvalidRequest("until", "has passed", "choose a time in the future")
     return until_us if until_us < INDEFINITE_US else 0
 
 

@@ -67,12 +67,12 @@ def _parse_query(query: Query, now_us: int) -> tuple[Window, int]:
     since_us = query.instant("since") or max(0, until_us - DAY_US)
     step_us = fields.duration(query.text("step") or STEP_DEFAULT, "step")
     if since_us >= until_us:
-        raise InvalidRequest("since", "is not before until", f"a time before {instant_text(until_us)}")
+        raise InvalidRequest("since", "is not before until", f"choose a time before {instant_text(until_us)}")
     if until_us - since_us > DAYS_MAX * DAY_US:
         first = instant_text(until_us - DAYS_MAX * DAY_US)
-        raise InvalidRequest("since", f"is more than {DAYS_MAX} days before until", f"{first} or later")
+        raise InvalidRequest("since", f"is more than {DAYS_MAX} days before until", f"choose {first} or later")
     least_us = -(-(until_us - since_us) // (ROWS_MAX - 1) // SECOND_US) * SECOND_US
     if step_us < least_us:
         why = f"is too short: the response would have more than {ROWS_MAX} rows"
-        raise InvalidRequest("step", why, f"{go_format(least_us)} or longer, or a later since")
+        raise InvalidRequest("step", why, f"use {go_format(least_us)} or longer, or choose a later since")
     return Window(since_us, until_us), step_us

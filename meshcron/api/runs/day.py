@@ -84,10 +84,10 @@ def _parse_query(query: Query, now_us: int) -> Window:
     from_us = from_us or max(0, to_us - DAY_US)
     to_us = to_us or from_us + DAY_US
     if from_us >= to_us:
-        raise InvalidRequest("to", "is not after from", f"a time after {instant_text(from_us)}")
+        raise InvalidRequest("to", "is not after from", f"choose a time after {instant_text(from_us)}")
     if to_us - from_us > DAYS_MAX * DAY_US:
         last = instant_text(from_us + DAYS_MAX * DAY_US)
-        raise InvalidRequest("to", f"is more than {DAYS_MAX} days after from", f"{last} or earlier")
+        raise InvalidRequest("to", f"is more than {DAYS_MAX} days after from", f"choose {last} or earlier")
     return Window(from_us, to_us)
 
 

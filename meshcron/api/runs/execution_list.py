@@ -99,11 +99,11 @@ def _pages(
 
 def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> Listing[ExecutionJson]:
     if page.sort not in COLUMNS:
-        raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
+        raise InvalidRequest("_sort", "is not a column to sort by", "use one of id, " + ", ".join(COLUMNS))
     found, total = read(0, SORTED_MAX)
     if total > SORTED_MAX:
         raise InvalidRequest(
-            "_sort", f"supports at most {SORTED_MAX} executions, but there are {total}", "_sort=started_at"
+            "_sort", f"supports at most {SORTED_MAX} executions, but there are {total}", "use _sort=started_at"
         )
     shown = [execution_json(execution, name, output_limit=limit) for execution in found]
     column: Callable[[ExecutionJson], Any] = itemgetter(page.sort)  # all of one type

@@ -97,7 +97,7 @@ class ExecHandler(WaitingHandler):
         """The machines that the body names; empty if it has `tags` or `all`. Raises InvalidRequest."""
         refuse_unknown_keys(body, TAKEN)
         if [bool(body.get(key)) for key in WHERE].count(True) != 1:
-            hint = '"agents": ["web2"], "tags": {"role": "web"}, or "all": true'
+            hint = 'send "agents": ["web2"], "tags": {"role": "web"}, or "all": true'
             raise InvalidRequest("agents", "give exactly one of agents, tags or all", hint)
         if "all" in body:
             fields.flag(body["all"], "all")
@@ -130,12 +130,12 @@ def _program(command: str) -> str:
 def refuse_unknown_keys(body: JsonObject, known: Collection[str]) -> None:
     """Raises InvalidRequest for any other key. An ignored typo could start a run on all machines."""
     for key in body.keys() - known:
-        raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(known))}")
+        raise InvalidRequest(printable(key), "is an unknown field", f"use one of {', '.join(sorted(known))}")
 
 
 def agents_of(value: object) -> tuple[str, ...]:
     """The machine names in a body, without duplicates. Raises InvalidRequest."""
     named = fields.items(value, "agents", fields.line()) if value is not None else ()
     if not named or "" in named:
-        raise InvalidRequest("agents", "must name at least one machine", 'e.g. "agents": ["web2"]')
+        raise InvalidRequest("agents", "must name at least one machine", 'name a machine, such as "agents": ["web2"]')
     return tuple(dict.fromkeys(named))

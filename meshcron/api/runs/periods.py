@@ -59,7 +59,7 @@ class TimesHandler(Handler):
         view, now_us = service.job(fields.name(name, "name")), service.cluster.cluster_wall_us()
         since_us, until_us = self.query.instant("since"), self.query.instant("until")
         if since_us is None or not self.query.text("since"):
-            raise InvalidRequest("since", "is required", "RFC 3339, e.g. 2030-01-31T12:00:00Z")
+            raise InvalidRequest("since", "is required", "give a time in RFC 3339 format, such as 2030-01-31T12:00:00Z")
         if (digest := self.query.text("env_sha256") or "") and not self.caller.may("operator"):
             raise Forbidden("env_sha256 can confirm the value of a variable, so it needs the role operator")
         until_us = now_us if until_us is None else min(until_us, now_us)

@@ -96,7 +96,7 @@ class WaitingHandler(Handler):
         if given is None:
             return 0.0
         if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", given):
-            raise InvalidRequest("wait", "is not a number of seconds", f"0 to {WAIT_SECONDS_MAX:g}")
+            raise InvalidRequest("wait", "is not a number of seconds", f"use a number from 0 to {WAIT_SECONDS_MAX:g}")
         wanted = fields.number(0, WAIT_SECONDS_MAX)(float(given), "wait")
         return min(wanted, VIA_WAIT_SECONDS) if self.auth_result.via else wanted
 

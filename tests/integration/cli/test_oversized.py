@@ -21,7 +21,7 @@ CASES = {
     "secret": (["secret", "set", "KEY"], MIB * 2, "KEY: is larger than 16 KiB"),
     "add": (["add", "a", "@daily", "--", MIB], "", "command: is larger than 64 KiB"),
     "exec": (["exec", "--all", "--", MIB], "", "command: is larger than 64 KiB"),
-    "env": (["set", "bench_job", "--env", f"A={MIB}"], "", "env: is too large.*a job has at most 65536"),
+    "env": (["set", "bench_job", "--env", f"A={MIB}"], "", "env: is too large.*reduce the job to at most 65536"),
     "apply": (["apply", "f"], f"name: a\ncommand: {MIB}\n", "f:2: a: command: makes the job larger than 64 KiB"),
     "crontab": (["import", "crontab", "f", "--tz", "UTC"], ESCAPED, "f: is too large.*1048576"),
     "calendar": (["calendar", "set", "a", "f"], ESCAPED, "f: is too large.*1048576"),
@@ -46,7 +46,7 @@ def test_the_cli_names_an_oversized_input_and_its_limit(
 
 
 @pytest.mark.parametrize(
-    ("path", "limit"), [("jobs/a", "a job has at most 65536"), ("secrets/A", "a secret has at most 16384")]
+    ("path", "limit"), [("jobs/a", "reduce the job to at most 65536"), ("secrets/A", "a secret has at most 16384")]
 )
 def test_the_api_responds_413_with_the_size_limit_of_a_job_or_secret(
     api: dict[str, str],  # noqa: F811
