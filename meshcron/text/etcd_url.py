@@ -76,9 +76,11 @@ def _endpoint(place: str, given: str) -> Address:
 def _prefix(place: str, given: str) -> str:
     prefix = given.removesuffix("/") or DEFAULT_PREFIX
     if not re.fullmatch(r"(/[A-Za-z0-9_.-]+)+", prefix):
-        raise InvalidRequest(place, f"{given!r} is not a prefix", "letters, digits and _ - . between slashes")
+        raise InvalidRequest(place, f"{given!r} is not a prefix", "use only letters, digits and _ - . between slashes")
     if len(prefix) > PREFIX_BYTES_MAX:
-        raise InvalidRequest(place, f"a prefix of {len(prefix)} bytes is too long", f"at most {PREFIX_BYTES_MAX}")
+        raise InvalidRequest(
+            place, f"a prefix of {len(prefix)} bytes is too long", f"shorten it to at most {PREFIX_BYTES_MAX} bytes"
+        )
     if reserved := [part for part in prefix.split("/")[2:] if part in KEY_RANGES]:
         why = f"{reserved[0]!r} is reserved: a cluster with a shorter prefix would delete these keys"
         raise InvalidRequest(place, why, "choose another prefix")

@@ -14,9 +14,9 @@ def header_lines(lines: Iterable[str]) -> dict[str, str]:
         name, colon, value = (part.strip() for part in line.partition(":"))
         if not colon:
             why = f"header {number} is not in the form NAME: VALUE"
-            raise InvalidRequest("headers", why, "Authorization: Bearer TOKEN")
+            raise InvalidRequest("headers", why, "write a header such as Authorization: Bearer TOKEN")
         if name.lower() in map(str.lower, found):
             why = f"header {number} repeats the name of an earlier one"
-            raise InvalidRequest("headers", why, "one header with both values, separated by a comma")
+            raise InvalidRequest("headers", why, "use one header with both values, separated by a comma")
         found[name] = value
     return found

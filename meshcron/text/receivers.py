@@ -132,10 +132,14 @@ def recipients(text: str) -> list[Recipient]:
         named = _NAMED.fullmatch(part.strip())
         name, address = (named[1].strip('"'), named[2]) if named else ("", part.strip())
         if not (MAIL_ADDRESS.fullmatch(address) or _USER.fullmatch(address)):
-            raise InvalidRequest("to", f"{part.strip()!r} is not an address", "ops@example.org, or a user such as root")
+            raise InvalidRequest(
+                "to",
+                f"{part.strip()!r} is not an address",
+                "use an address such as ops@example.org, or a user such as root",
+            )
         found.append(Recipient(name, address))
     if text.strip() and not found:
-        raise InvalidRequest("to", "has no address", "ops@example.org")
+        raise InvalidRequest("to", "has no address", "give an address such as ops@example.org")
     return found
 
 
@@ -152,7 +156,9 @@ def certificates(text: str) -> str:
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=found)
     except (ssl.SSLError, ValueError):
-        raise InvalidRequest("ca", "is not a certificate in PEM format", "the content of the CA's .pem file") from None
+        raise InvalidRequest(
+            "ca", "is not a certificate in PEM format", "give the content of the CA's .pem file"
+        ) from None
     return found
 
 
@@ -245,13 +251,17 @@ def check_template(template: str) -> None:
     try:
         left = json.dumps(fill(template, dict.fromkeys(PLACEHOLDERS, "")))
     except ValueError as error:
-        raise InvalidRequest("template", f"is not JSON: {error}", '{"content": "{text}"}') from None
+        raise InvalidRequest(
+            "template", f"is not JSON: {error}", 'use a template such as {"content": "{text}"}'
+        ) from None
     except RecursionError:
-        raise InvalidRequest("template", "is nested too deeply", '{"content": "{text}"}') from None
+        raise InvalidRequest(
+            "template", "is nested too deeply", 'use a template such as {"content": "{text}"}'
+        ) from None
     unknown = next(iter(_PLACEHOLDER.findall(left)), "")
     if unknown:
         raise InvalidRequest(
-            "template", f"{{{unknown}}} is not a known placeholder", f"one of {', '.join(PLACEHOLDERS)}"
+            "template", f"{{{unknown}}} is not a known placeholder", f"use one of {', '.join(PLACEHOLDERS)}"
         )
 
 

@@ -96,7 +96,7 @@ def switch(place: str, value: object) -> bool:
     """Parse a boolean, such as `true`, `no`, `on` or `0`."""
     found = value if isinstance(value, bool) else SWITCH_WORDS.get(str(value).strip().lower())
     if found is None:
-        raise InvalidRequest(place, f"{value!r} is neither true nor false", "true or false")
+        raise InvalidRequest(place, f"{value!r} is neither true nor false", "write true or false")
     return found
 
 
@@ -121,10 +121,10 @@ def integer(low: int, high: int) -> Reader:
     def read(place: str, value: object) -> int:
         # Nineteen digits cover every limit used here; int() alone would parse thousands of digits.
         if isinstance(value, bool) or not re.fullmatch(r"\s*-?[0-9]{1,19}\s*", str(value)):
-            raise InvalidRequest(place, f"{value!r} is not a whole number", f"{low} to {high}")
+            raise InvalidRequest(place, f"{value!r} is not a whole number", f"use a whole number from {low} to {high}")
         number = int(str(value))
         if not low <= number <= high:
-            raise InvalidRequest(place, f"{number} is out of range", f"{low} to {high}")
+            raise InvalidRequest(place, f"{number} is out of range", f"use a whole number from {low} to {high}")
         return number
 
     return read
@@ -141,9 +141,11 @@ def duration(low_us: int, high_us: int) -> Reader:
         given = str(value).strip()
         total_us = durations.microseconds(given)
         if total_us is None:
-            raise InvalidRequest(place, f"{value!r} is not a duration", "numbers with units, such as 3s, 10m or 1h30m")
+            raise InvalidRequest(
+                place, f"{value!r} is not a duration", "use numbers with units, such as 3s, 10m or 1h30m"
+            )
         if not low_us <= total_us <= high_us:
-            limits = f"{durations.typed_format(low_us)} to {durations.in_words(high_us)}"
+            limits = f"use a duration from {durations.typed_format(low_us)} to {durations.in_words(high_us)}"
             raise InvalidRequest(place, f"{given} is out of range", limits)
         return total_us
 
@@ -154,7 +156,9 @@ def size(place: str, value: object) -> int:
     """Parse a size of at least one byte, such as `10MiB`, `1.5GB` or a plain number of bytes."""
     count = size_bytes(str(value))
     if not count:
-        raise InvalidRequest(place, f"{value!r} is not a size", "bytes, or a number with its unit, such as 10MiB")
+        raise InvalidRequest(
+            place, f"{value!r} is not a size", "use a number of bytes, or a number with its unit, such as 10MiB"
+        )
     return count
 
 
@@ -162,9 +166,11 @@ def agent_name(place: str, value: object) -> str:
     """Parse an agent name: letters of any script, digits and `_ - .`, with no leading dot. An empty name is allowed."""
     name = unicodedata.normalize("NFC", text(place, value))  # macOS writes an umlaut as two characters
     if name.startswith(".") or not all(c.isalnum() or c in "_-." for c in name):
-        raise InvalidRequest(place, f"{name!r} is not a name", "letters, digits and _ - . with no leading dot")
+        raise InvalidRequest(place, f"{name!r} is not a name", "use only letters, digits and _ - . with no leading dot")
     if len(name.encode()) > NAME_BYTES_MAX:
-        raise InvalidRequest(place, f"a name of {len(name.encode())} bytes is too long", f"at most {NAME_BYTES_MAX}")
+        raise InvalidRequest(
+            place, f"a name of {len(name.encode())} bytes is too long", f"shorten it to at most {NAME_BYTES_MAX} bytes"
+        )
     return name
 
 
@@ -172,7 +178,7 @@ def user_name(place: str, value: object) -> str:
     """Parse a Unix user name. Whether the user exists is checked only when a job needs it."""
     name = text(place, value)
     if not re.fullmatch(r"[^\s:/]+", name):
-        raise InvalidRequest(place, f"{name!r} is not a user name", "a name as in /etc/passwd")
+        raise InvalidRequest(place, f"{name!r} is not a user name", "use a name as in /etc/passwd")
     return name
 
 
@@ -183,7 +189,9 @@ def ip(place: str, value: object) -> str:
     """Parse an IPv4 or IPv6 address."""
     host = text(place, value)
     if not is_ip(host):
-        raise InvalidRequest(place, f"{host!r} is not an IP address", "an address of this machine, such as 192.168.1.5")
+        raise InvalidRequest(
+            place, f"{host!r} is not an IP address", "use an address of this machine, such as 192.168.1.5"
+        )
     return host
 
 
@@ -194,14 +202,16 @@ def network(place: str, value: object) -> str:
         return str(ip_network(given, strict=False))
     except ValueError:
         why = f"{given!r} is neither an address nor a network"
-        raise InvalidRequest(place, why, "192.168.1.5 or 172.18.0.0/16") from None
+        raise InvalidRequest(
+            place, why, "use an address such as 192.168.1.5, or a network such as 172.18.0.0/16"
+        ) from None
 
 
 def header(place: str, value: object) -> str:
     """Parse an HTTP header name."""
     name = text(place, value)
     if not re.fullmatch(r"[A-Za-z0-9-]{1,100}", name):
-        raise InvalidRequest(place, f"{name!r} is not the name of a header", "Remote-User")
+        raise InvalidRequest(place, f"{name!r} is not the name of a header", "use a name such as Remote-User")
     return name
 
 
@@ -212,12 +222,16 @@ def host(place: str, value: object) -> str:
         raise InvalidRequest(
             place,
             f"{given} is a wildcard address, which other machines cannot connect to",
-            "the address at which other machines reach this one",
+            "use the address at which other machines reach this one",
         )
     labels = given.removesuffix(".").split(".")
     well_formed = all(re.fullmatch(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)", label) for label in labels)
     if not is_ip(given) and (not well_formed or labels[-1].isdigit()):  # 192.168.1.300 is a typo, not a name
-        raise InvalidRequest(place, f"{given!r} is neither an address nor a host name", "192.168.1.5 or host.example")
+        raise InvalidRequest(
+            place,
+            f"{given!r} is neither an address nor a host name",
+            "use an address such as 192.168.1.5, or a name such as host.example",
+        )
     return given
 
 
@@ -238,10 +252,16 @@ def web_address(place: str, value: object) -> str:
     """Parse `https://HOST[:PORT][/PATH]`, and strip any trailing slash. An empty value is allowed."""
     given = text(place, value).rstrip("/")
     if given and not (origin(given) and _WEB_ADDRESS.fullmatch(given)):
-        raise InvalidRequest(place, f"{given!r} is not the address of a web page", "https://cron.example.org")
+        raise InvalidRequest(
+            place, f"{given!r} is not the address of a web page", "use an address such as https://cron.example.org"
+        )
     first = urlsplit(given).path.removeprefix("/").partition("/")[0]
     if first in OWN_PATHS:
-        raise InvalidRequest(place, f"/{first} is a path of meshcron itself, so it cannot be the prefix", origin(given))
+        raise InvalidRequest(
+            place,
+            f"/{first} is a path of meshcron itself, so it cannot be the prefix",
+            f"use another prefix, or only {origin(given)}",
+        )
     return given
 
 
@@ -263,7 +283,11 @@ def listen_address(place: str, value: object) -> Address:
     """Parse an `ADDR:PORT` to listen on. IPv6 needs brackets, as in `[::1]:8080`. `localhost` means 127.0.0.1."""
     address, number = _split(place, value)
     if not address or number is None:
-        raise InvalidRequest(place, f"{value!r} is not ADDR:PORT", "127.0.0.1:8080, or 0.0.0.0:8080 for all interfaces")
+        raise InvalidRequest(
+            place,
+            f"{value!r} is not ADDR:PORT",
+            "use an address such as 127.0.0.1:8080, or 0.0.0.0:8080 for all interfaces",
+        )
     return Address(ip(place, "127.0.0.1" if address == "localhost" else address), number)
 
 
@@ -278,7 +302,7 @@ def peer_address(default_port: int, port_name: str = "the other agent's port") -
     def read(place: str, value: object) -> Address:
         address, number = _split(place, value)
         if number == 0:
-            raise InvalidRequest(place, "cannot connect to port 0", f"{port_name}, usually {default_port}")
+            raise InvalidRequest(place, "cannot connect to port 0", f"use {port_name}, usually {default_port}")
         return Address(host(place, address), default_port if number is None else number)
 
     return read
@@ -318,7 +342,9 @@ def mapped(item: Reader) -> Reader:
         for assignment in listed(text)(place, value):
             name, equals, content = str(assignment).rpartition("=")
             if not (name.strip() and equals):
-                raise InvalidRequest(place, f"{assignment!r} is not GROUP=ROLE", "admins=admin")
+                raise InvalidRequest(
+                    place, f"{assignment!r} is not GROUP=ROLE", "write an assignment such as admins=admin"
+                )
             found[name.strip()] = item(place, content.strip())
         return found
 
@@ -330,14 +356,18 @@ def tags(place: str, value: object) -> dict[str, str]:
     found: dict[str, str] = {}
     for name, content in _tag_pairs(place, value):
         if not name or len(f"{name}={content}".encode()) > TAG_BYTES_MAX:
-            raise InvalidRequest(place, f"{name!r} is empty or too long", f"K=V of at most {TAG_BYTES_MAX} bytes")
+            raise InvalidRequest(place, f"{name!r} is empty or too long", f"use K=V of at most {TAG_BYTES_MAX} bytes")
         if name.startswith("meshcron."):
             raise InvalidRequest(place, f"{name!r} is reserved for built-in tags", "choose another key")
         if name in found:
-            raise InvalidRequest(place, f"{name!r} is given twice", "a machine has one value per tag")
+            raise InvalidRequest(
+                place, f"{name!r} is given twice", "give it once, because a machine has one value per tag"
+            )
         found[name] = content
     if sum(len(f"{name}={content}".encode()) for name, content in found.items()) > TAGS_BYTES_MAX:
-        raise InvalidRequest(place, f"{len(found)} tags are too long together", f"at most {TAGS_BYTES_MAX} bytes")
+        raise InvalidRequest(
+            place, f"{len(found)} tags are too long together", f"shorten them to at most {TAGS_BYTES_MAX} bytes"
+        )
     return found
 
 
@@ -347,5 +377,5 @@ def _tag_pairs(place: str, value: object) -> Iterable[tuple[str, str]]:
     pairs = [assignment.partition("=") for assignment in listed(text)(place, value)]
     for name, equals, _ in pairs:
         if not equals:
-            raise InvalidRequest(place, f"{name!r} is not K=V", f"{name or 'role'}=web")
+            raise InvalidRequest(place, f"{name!r} is not K=V", f"add a value, such as {name or 'role'}=web")
     return [(name.strip(), content.strip()) for name, _, content in pairs]

@@ -196,7 +196,7 @@ def test_a_wrong_clock_does_not_change_the_uptime(cluster):
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("web", "Try: web=web"),
+        ("web", "Try: add a value, such as web=web"),
         (" ", "Enter at least one tag"),
         ("a=1, b=2", "not commas"),
         ("a='1", "quote or backslash"),

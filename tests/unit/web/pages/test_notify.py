@@ -53,7 +53,7 @@ def test_an_invalid_receiver_address_is_explained(admin: Browser, cluster: FakeC
     response = admin.send(PATH, do="tell", **typed)
     html = response.body.decode()
     assert (response.status, "hunter2" in html, 'value="mail.lan"' in html) == (400, False, True)
-    assert "&#x27;me.org&#x27; is not an address. Try: ops@example.org" in words(html)
+    assert "&#x27;me.org&#x27; is not an address. Try: use an address such as ops@example.org" in words(html)
     assert not cluster.resources
 
 
