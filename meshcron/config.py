@@ -383,13 +383,19 @@ class Config:
                 missing, "TLS needs both a certificate and a private key", "set both tls_cert and tls_key"
             )
         if self.proxy and not self.proxy_role:
-            raise InvalidRequest("proxy_role", "is missing, so the users of the proxy have no role", "admins=admin")
+            raise InvalidRequest(
+                "proxy_role",
+                "is missing, so the users of the proxy have no role",
+                "assign a role to a group, such as admins=admin",
+            )
         if self.output_total_max_bytes < self.output_max_bytes:
             why = f"{self.output_total_max_bytes} bytes is less than output_max, the limit for a single output"
-            raise InvalidRequest("output_total_max", why, f"at least {self.output_max_bytes}, or a lower output_max")
+            raise InvalidRequest(
+                "output_total_max", why, f"use at least {self.output_max_bytes} bytes, or lower output_max"
+            )
         if 0 < self.forget_after_us < FORGET_AFTER_US_MIN:
             why = "is so short that a restart would remove this machine"
-            raise InvalidRequest("forget_after", why, f"at least {FORGET_AFTER_US_MIN // 10**6}s, or 0s for never")
+            raise InvalidRequest("forget_after", why, f"use at least {FORGET_AFTER_US_MIN // 10**6}s, or 0s for never")
         self._refuse_shared_ports()
         self._validate_ledger()
         self._validate_share()
