@@ -64,7 +64,9 @@ class Schedules:
         for window in job.blackout:
             read_window(window)
         if job.weeks > 1 and not job.starts_at_wall_us:
-            raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
+            raise InvalidRequest(
+                "weeks", "are counted from starts_at, which is missing", "set starts_at to a day of the first week"
+            )
         check_monitor(command, old.job if old else None, schedule)
         if old is None and command.from_file and schedule.kind == "at":
             return
