@@ -223,7 +223,7 @@ def _midnight(text: str, parameter: str, times: Times, days_later: int = 0) -> i
         day = max(date.fromisoformat(text), date(1970, 1, 2)) + timedelta(days=days_later)
         return times.instant(day.isoformat())
     except (ValueError, OverflowError):
-        raise InvalidRequest(parameter, "is not a date", "2030-01-31") from None
+        raise InvalidRequest(parameter, "is not a date", "enter a date such as 2030-01-31") from None
 
 
 def chart(counts: Sequence[Count], window: Window, asked: Mapping[str, object], times: Times) -> Markup:

@@ -159,11 +159,13 @@ def _tag_changes(typed: str) -> dict[str, str | None]:
     try:
         pairs = shlex.split(typed)
     except ValueError:
-        raise InvalidRequest("tags", "a quote or backslash is incomplete", 'room="first floor"') from None
+        raise InvalidRequest(
+            "tags", "a quote or backslash is incomplete", 'write the tag as in room="first floor"'
+        ) from None
     if not pairs:
-        raise InvalidRequest("tags", "enter at least one tag", "role=web")
+        raise InvalidRequest("tags", "enter at least one tag", "use the form role=web")
     if any(pair.endswith(",") for pair in pairs):
-        raise InvalidRequest("tags", "separate tags with spaces, not commas", "role=web zone=a")
+        raise InvalidRequest("tags", "separate tags with spaces, not commas", "write them as in role=web zone=a")
     return fields.tag_assignments(pairs)
 
 

@@ -123,7 +123,7 @@ class OverviewPage(Page):
         """Shows the page. Open pages that refresh within the same second share one summary."""
         asked, expanded = self.query.text("range") or "", self.query.text("rows") == "all"
         if asked and asked not in RANGES:
-            raise InvalidRequest("range", "is not a range of the timeline", ", ".join(RANGES))
+            raise InvalidRequest("range", "is not a range of the timeline", "use one of " + ", ".join(RANGES))
         summary = await self.context.shared.get(
             f"overview {asked} {expanded}",
             lambda: self._summary(asked, expanded=expanded),

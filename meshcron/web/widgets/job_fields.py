@@ -253,14 +253,16 @@ def _map(of: str, key: str, text: str) -> Mapping[str, object]:
         secrets = dict[str, str]()
         for name, _, form in (word.partition(":") for word in _words(text)):
             if secrets.setdefault(name, form or "variable") != (form or "variable"):
-                raise InvalidRequest(key, f"the secret {printable(name)} is selected twice", "a variable or a file")
+                raise InvalidRequest(
+                    key, f"the secret {printable(name)} is selected twice", "select either a variable or a file"
+                )
         return secrets
     if of != "maps":
         return variables(text, key)
     try:
         return parse_object(text.encode())
     except InvalidRequest as error:
-        raise InvalidRequest(key, error.why, '{"log": {"forward": "true"}}') from None
+        raise InvalidRequest(key, error.why, 'enter JSON such as {"log": {"forward": "true"}}') from None
 
 
 def variables(text: str, key: str = "env") -> dict[str, str]:
@@ -269,7 +271,7 @@ def variables(text: str, key: str = "env") -> dict[str, str]:
     for line in filter(None, map(str.strip, text.splitlines())):
         name, equals, value = line.partition("=")
         if not equals:
-            raise InvalidRequest(key, f"{printable(line)!r} is not NAME=VALUE", "one NAME=VALUE per line")
+            raise InvalidRequest(key, f"{printable(line)!r} is not NAME=VALUE", "enter one NAME=VALUE per line")
         found[name.strip()] = value
     return found
 
@@ -279,13 +281,17 @@ def wanted_tags(texts: Texts, job: Job, systems: Iterable[str]) -> dict[str, str
     try:
         words = shlex.split(texts["tags"])
     except ValueError:
-        raise InvalidRequest("tags", "has an unclosed quotation mark", "role=db") from None
+        raise InvalidRequest("tags", "has an unclosed quotation mark", "close or remove the quotation mark") from None
     unedited = {f"{key}={value}": (key, "=", value) for key, value in _placement(job.tags)[1].items()}
     found = dict[str, str]()
     for word in filter(lambda word: word.strip(","), words):
         key, equals, value = unedited.get(word) or word.rstrip(",").partition("=")
         if not (key and equals):
-            raise InvalidRequest("tags", f"{printable(word)!r} is not a tag", "role=db, or role=web:2 for two machines")
+            raise InvalidRequest(
+                "tags",
+                f"{printable(word)!r} is not a tag",
+                "enter a tag such as role=db, or role=web:2 for two machines",
+            )
         found[key] = value
     if texts[ON].startswith(ONLY):
         return found | {HOST_TAG: texts[ON].removeprefix(ONLY)}
@@ -294,7 +300,7 @@ def wanted_tags(texts: Texts, job: Job, systems: Iterable[str]) -> dict[str, str
     narrowed = on_one_agent(found, systems)
     if not narrowed:
         why = "are needed: no machine has reported its operating system yet"
-        raise InvalidRequest("tags", why, "role=db, or try again")
+        raise InvalidRequest("tags", why, "enter a tag such as role=db, or try again")
     return narrowed
 
 

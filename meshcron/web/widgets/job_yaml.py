@@ -50,7 +50,9 @@ def read(text: str, stored: Job) -> Job:
     if isinstance(given, list) and len(given) == 1:
         given, at = given[0], f"{at}0."
     if len(documents) > 1 or not isinstance(given, dict):
-        raise InvalidRequest("yaml", "the text must contain exactly one job", "lines such as name: backup")
+        raise InvalidRequest(
+            "yaml", "the text must contain exactly one job", "describe one job, with lines such as name: backup"
+        )
     try:
         refuse_unknown_keys(given)
         return _unfinished(given, lambda whole: forms.job_form(whole, stored, stored.name or None))

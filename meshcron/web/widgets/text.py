@@ -162,7 +162,9 @@ def end_of_pause(text: str, times: Times) -> int:
     try:
         end_us = times.instant(text) if text else INDEFINITE_US
     except (ValueError, OverflowError):
-        raise InvalidRequest("until", f"{printable(text)!r} is not a time", "2030-01-31T14:00") from None
+        raise InvalidRequest(
+            "until", f"{printable(text)!r} is not a time", "enter a time such as 2030-01-31T14:00"
+        ) from None
     if end_us <= times.now_us:
-        raise InvalidRequest("until", "this time is in the past", "a time in the future")
+        raise InvalidRequest("until", "this time is in the past", "choose a time in the future")
     return end_us
