@@ -76,7 +76,7 @@ def from_response(status: int, error: Mapping[str, object], next_step: str = "")
 
 
 def _advice(code: str, hint: str) -> str:
-    """A hint that can follow its message. Some hints of a schedule are only a range or a noun."""
+    """A hint that can follow its message. Agents up to 0.8.0 send only a range or a noun for some schedules."""
     if code != errors.InvalidSchedule.code:
         return hint
     if re.match(r"\d+-\d+( or |$)", hint):
@@ -99,7 +99,7 @@ def from_error(error: errors.MeshcronError) -> Failure:
     if isinstance(error, errors.InvalidRequest | errors.Conflict):
         column = getattr(error, "column", 0)
         message = f"{error.field}: {error.why}" + (f" (column {column})" if column else "")
-        return Failure(with_next_step(message, _advice(error.code, error.hint)), USAGE)
+        return Failure(with_next_step(message, error.hint), USAGE)
     return Failure(str(error), JOB_FAILED)
 
 

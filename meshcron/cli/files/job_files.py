@@ -25,7 +25,7 @@ FILE_BYTES_MAX = 64 * 1024 * 1024
 TOML_HEADER_CHARS_MAX = 300
 """How much of a line is searched for a table header, because the search takes more than linear time."""
 
-SHAPE = "a file contains one job or a list of jobs, optionally under the key jobs"
+SHAPE = "write one job or a list of jobs, optionally under the key jobs"
 
 _TOML_TABLE = re.compile(r"\s*\[\[?\s*(?:\"?jobs\"?\s*(?:\.\s*(.+?))?)\s*\]\]?\s*(?:#.*)?$")
 _TOML_KEY = re.compile(r"\s*([A-Za-z0-9_-]+)\s*[.=]")
@@ -204,7 +204,9 @@ def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
 
 def _job(file: str, body: Any, at: str, lines: dict[str, int]) -> FileJob:
     if not isinstance(body, dict):
-        raise FileError(f"{file}:{lines.get(at, 1)}", "this is not a job", "A job has a name, a schedule and a command")
+        raise FileError(
+            f"{file}:{lines.get(at, 1)}", "this is not a job", "Give each job a name, a schedule and a command"
+        )
     job = FileJob(file, body, at, lines)
     if not isinstance(body.get("name"), str):
         raise FileError(job.place("name"), "a job has no name", "Add a line such as name: backup")
