@@ -36,7 +36,7 @@ class ClusterLog:
         names = {member.node_id: member.name for member in self._known.roster()}
         return names if self._node_id in names else {}
 
-    def leader_is(self, leader: str, turn: Turn) -> None:
+    def log_leader(self, leader: str, turn: Turn) -> None:
         """Log an election if the leader or the term has changed. A cluster of one machine logs none."""
         if leader and (leader, self._ledger.term) != self._elected and (member := self._known.member(leader)):
             is_known = self._elected == (leader, 0)  # a new member learns the leader before it learns the term
