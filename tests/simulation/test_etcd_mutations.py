@@ -88,7 +88,7 @@ MUTATIONS = (
         "the runs of a wiped agent are recorded",
         Members,
         "_drop",
-        "self._outcomes.results(entries.Results(cluster_us, items))",
+        "self._outcomes.apply_results(entries.Results(cluster_us, items))",
         "pass",
         members.test_runs_of_a_wiped_agent_are_lost_and_never_start_again,
         "the runs of a wiped agent are not recorded",
@@ -156,7 +156,7 @@ MUTATIONS = (
     Mutation(
         "a recovery records the ticks in doubt as lost",
         ClusterEntries,
-        "recovered",
+        "apply_recovered",
         "= Recovery(entry.until_wall_us, self._context.index)",
         "= Recovery(0, self._context.index)",
         scenarios.test_recover_after_an_etcd_restore_with_wiped_disks_runs_nothing_twice,
@@ -222,7 +222,7 @@ MUTATIONS = (
     Mutation(
         "a cluster on etcd counts as in use",
         ClusterEntries,
-        "ledger_set",
+        "set_ledger",
         "self._context.use()",
         "pass",
         scenarios.test_an_empty_cluster_on_etcd_does_not_merge_into_another_cluster,

@@ -187,7 +187,7 @@ MUTATIONS = (
     Mutation(
         "receivers hear of an overdue job",
         Notifications,
-        "job_overdue",
+        "notify_job_overdue",
         'if "missed" in subscription.on:',
         "if False:",
         a_run_hangs,

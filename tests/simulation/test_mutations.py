@@ -298,7 +298,7 @@ MUTATIONS = (
     Mutation(
         "apply checks again: the job exists",
         ticks.Ticks,
-        "intents",
+        "apply_intents",
         "state = self._state.jobs.get(item.uid)",
         "state = self._state.job_state(item.uid)",
         races.test_a_manual_run_right_after_a_delete_does_not_start,
@@ -437,7 +437,7 @@ MUTATIONS = (
     Mutation(
         "a token is written down",
         cluster.Cluster,
-        "token_put",
+        "put_token",
         "self._context.rows.append(TokenRow(entry.token))",
         "pass",
         races.test_the_state_on_every_disk_matches_the_state_in_memory,

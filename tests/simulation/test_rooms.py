@@ -408,7 +408,7 @@ MUTATIONS = (
     Mutation(
         "a new agent inherits the age of a job",
         HealthRecords,
-        "name_taken",
+        "on_name_taken",
         "has_age_limit(job)",
         "False",
         a_pc_with_a_read_only_root_misses_every_run,

@@ -147,7 +147,7 @@ MUTATIONS = (
         "dropped reports are counted",
         LocalRuns,
         "_report",
-        "holder = self._merged(holder, report, unknown)",
+        "holder = self._record_merged(holder, report, unknown)",
         "pass",
         a_partition_fills_the_backlog,
         "^36: .* have no record",

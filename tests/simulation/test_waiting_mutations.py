@@ -121,7 +121,7 @@ MUTATIONS = (
     Mutation(
         "catch_up limits the runs of a paused child",
         WaitingStore,
-        "explain",
+        "set_reason",
         "self._limit_children(state, run.node_id)",
         "pass",
         a_paused_child_is_triggered_five_times,

@@ -36,7 +36,7 @@ class Cluster:
         self._state = context.state
         self._pauses = pauses
 
-    def formed(self, entry: entries.Formed) -> object:
+    def apply_formed(self, entry: entries.Formed) -> object:
         if self._state.cluster:
             raise DecideAgain("the cluster is formed")
         self._state.cluster = entry.cluster
@@ -46,7 +46,7 @@ class Cluster:
         self._context.rows += [TokenRow(token) for token in entry.tokens]
         self._state.last_number = entry.member.number
         self._context.rows.append(MetaRow("number", str(entry.member.number)))
-        self._context.roster_changed()
+        self._context.record_roster_change()
         return None
 
     def dissolve(self, entry: entries.Dissolve) -> object:
@@ -58,7 +58,7 @@ class Cluster:
         self._context.rows.append(MetaRow("dissolved", entry.into))
         return None
 
-    def protocol_version(self, entry: entries.ProtocolVersion) -> object:
+    def raise_protocol(self, entry: entries.ProtocolVersion) -> object:
         """Raise the cluster's protocol version. The version never decreases."""
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster already uses that protocol")
@@ -74,7 +74,7 @@ class Cluster:
             self._context.given_up.update(self._state.locks.runs)
         return None
 
-    def ledger_set(self, entry: entries.LedgerSet) -> object:
+    def set_ledger(self, entry: entries.LedgerSet) -> object:
         """Record the cluster's ledger. A cluster on etcd never dissolves, because its agents would load it again."""
         self._state.ledger = entry.ledger
         self._context.rows.append(MetaRow("ledger", entry.ledger))
@@ -82,7 +82,7 @@ class Cluster:
             self._context.use()
         return None
 
-    def recovered(self, entry: entries.Recovered) -> object:
+    def apply_recovered(self, entry: entries.Recovered) -> object:
         """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
         for _, run in sorted(self._state.waiting.items()):
             self._lose_pending(run)  # before members are removed, so that the records have their names
@@ -92,7 +92,7 @@ class Cluster:
                 self._context.add_pending(arrival.run)
                 self._lose_pending(arrival.run)
         self._record_origin(entry.member)
-        self._alone(entry.member)
+        self._make_sole_voter(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._drop_devices()
         if self._state.rollback:  # its warning is about another generation, and its period is within this one
@@ -103,7 +103,7 @@ class Cluster:
         self._context.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._context.index}"))
         self._context.rows.append(MetaRow("generation", str(entry.generation)))
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="recovered") for id_ in sorted(self._state.open))
-        return self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
+        return self._outcomes.apply_results(entries.Results(self._state.clock.cluster_us, items))
 
     def record_rollback(self, entry: entries.RollbackFound) -> bool:
         """Store what is known about a rollback of the only voter. Returns whether users must be notified."""
@@ -120,7 +120,7 @@ class Cluster:
             self._context.rows.append(Drop("meta", (ORIGIN,)))
         self._state.origin = origin
 
-    def _alone(self, member: Member) -> None:
+    def _make_sole_voter(self, member: Member) -> None:
         """Make `member` the only voter, and remove all other members that may hold a copy of the log.
 
         Workers stay members. They hold no log, so they cannot disagree with the recovered one.
@@ -141,7 +141,7 @@ class Cluster:
         ]
         self._context.drop_tokens_of(frozenset(gone))
         self._context.drop_descriptions()
-        self._context.roster_changed()
+        self._context.record_roster_change()
 
     def _lose_pending(self, run: WaitingRun) -> None:
         """Record a waiting run as lost during a recovery.
@@ -157,7 +157,7 @@ class Cluster:
         self._context.record_pending(state, run, "recovered", Status.LOST)
         self._context.rows.append(state.state_row())
 
-    def token_put(self, entry: entries.TokenPut) -> object:
+    def put_token(self, entry: entries.TokenPut) -> object:
         """Add an API token or a device. Raises Conflict if its name is taken, or the device's parent is gone."""
         clash = next((old for old in self._state.token_map.values() if old.name == entry.token.name), None)
         if clash is not None and clash.id != entry.token.id:
@@ -181,7 +181,7 @@ class Cluster:
         oldest = siblings[: 1 - DEVICES_PER_TOKEN_MAX]
         self._context.drop_tokens(lambda token: token.id in oldest)
 
-    def device_renew(self, entry: entries.DeviceRenew) -> Token:
+    def renew_device(self, entry: entries.DeviceRenew) -> Token:
         """Postpone the expiry of a device. Raises NotFound."""
         device = self._state.token_map.get(entry.id)
         if device is None or not device.parent:
@@ -194,7 +194,7 @@ class Cluster:
     def _drop_devices(self) -> None:
         self._context.drop_tokens(lambda token: bool(token.parent))
 
-    def token_revoke(self, entry: entries.TokenRevoke) -> object:
+    def revoke_token(self, entry: entries.TokenRevoke) -> object:
         """Remove an API token and its devices. Raises NotFound."""
         token = self._state.token_map.get(entry.id)
         if token is None:
@@ -202,7 +202,7 @@ class Cluster:
         self._context.drop_tokens(lambda token: token.id == entry.id)
         return token
 
-    def resource_put(self, entry: entries.ResourcePut) -> Resource:
+    def put_resource(self, entry: entries.ResourcePut) -> Resource:
         """Create or replace a resource. Storing an invitation also removes the expired invitations."""
         resource = entry.resource
         if resource.kind == "invitation":
@@ -220,7 +220,7 @@ class Cluster:
         self._context.rows.append(MetaRow(resource_key(resource.kind, resource.name), json_text(resource)))
         return resource
 
-    def invitation_use(self, entry: entries.InvitationUse) -> Resource:
+    def use_invitation(self, entry: entries.InvitationUse) -> Resource:
         """Record one use of an invitation. Raises NotFound or Conflict."""
         resource = self._state.resources.get(("invitation", entry.id))
         if resource is None:
@@ -241,7 +241,7 @@ class Cluster:
                 del self._state.resources[kind, name]
                 self._context.rows.append(Drop("meta", (resource_key(kind, name),)))
 
-    def resource_delete(self, entry: entries.ResourceDelete) -> Resource:
+    def delete_resource(self, entry: entries.ResourceDelete) -> Resource:
         """Remove a resource. Raises NotFound, or Conflict if it is a secret or a calendar that jobs use."""
         if entry.kind == "secret":
             check_unused(entry.name, (state.job for state in self._state.jobs.values()))
@@ -255,7 +255,7 @@ class Cluster:
         self._context.rows.append(Drop("meta", (resource_key(entry.kind, entry.name),)))
         return resource
 
-    def clock_step(self, entry: entries.ClockStep) -> object:
+    def apply_clock_step(self, entry: entries.ClockStep) -> object:
         """Record a jump of the wall clock. A backward jump increments `State.epoch`, so that job schedules are
         reset."""
         backward = entry.to_offset_us < entry.from_offset_us
@@ -263,9 +263,9 @@ class Cluster:
             entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         )
         self._context.write_clock()
-        self._context.health.clock_stepped(entry)
+        self._context.health.on_clock_step(entry)
         if backward and self._state.protocol < Change.DECIDED_TIMES:  # older leaders read this row
             self._context.rows.append(MetaRow("stepped", str(entry.from_offset_us - entry.to_offset_us)))
         if backward:
-            self._pauses.clock_stepped(entry.cluster_us + entry.from_offset_us, entry.cluster_us + entry.to_offset_us)
+            self._pauses.on_clock_step(entry.cluster_us + entry.from_offset_us, entry.cluster_us + entry.to_offset_us)
         return None

@@ -176,7 +176,7 @@ class EntryContext:
         self.state.last_execution = max(self.state.last_execution + 1, self.index)
         return self.state.last_execution
 
-    def roster_changed(self) -> None:
+    def record_roster_change(self) -> None:
         self.state.roster_index = self.index
         self.rows.append(MetaRow("roster", str(self.index)))
 
@@ -191,7 +191,7 @@ class EntryContext:
             del self.state.token_map[token.id]
             self.rows.append(Drop("tokens", (token.id,)))
 
-    def describe(self, described: Described) -> None:
+    def put_description(self, described: Described) -> None:
         self.state.described[described.number] = described
         self.rows.append(MetaRow(description_key(described.number), json_text(described)))
 

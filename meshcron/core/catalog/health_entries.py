@@ -30,11 +30,11 @@ class HealthEntries:
         findings: tuple[entries.Finding, ...] = (*entry.hung, *entry.items, *entry.reminders)
         for item in findings:
             job = self._state.jobs.get(item.uid)
-            if job and (health := self._alert(job, item)):
-                self._notifications.job_overdue(job, self._notice(job, health), entry.cluster_us)
+            if job and (health := self._record_alert(job, item)):
+                self._notifications.notify_job_overdue(job, self._notice(job, health), entry.cluster_us)
         return None
 
-    def _alert(self, job: JobState, item: entries.Finding) -> Health | None:
+    def _record_alert(self, job: JobState, item: entries.Finding) -> Health | None:
         alerts = self._records.alerts
         if isinstance(item, entries.HungRun):
             return alerts.mark_hung(job, item)
@@ -74,9 +74,9 @@ class HealthEntries:
         state, context = self._state, self._context
         if isinstance(entry, entries.MemberTags):
             members = (state.members.get(described.number) for described in entry.items)
-            self._records.members_changed(member.node_id for member in members if member)
+            self._records.on_members_changed(member.node_id for member in members if member)
         elif state.roster_index == context.index:
-            self._records.members_changed(self._changed_machines(entry))
+            self._records.on_members_changed(self._changed_machines(entry))
         for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():
             self._follow_holders(state.jobs[uid])
         for closed in context.applied.closed:
@@ -108,6 +108,6 @@ class HealthEntries:
         """The leader assigns no runs of a standalone job, so its machines are judged as soon as they hold it."""
         holders, records = self._state.holders.by_job.get(job.uid, {}), self._state.health.by_job.get(job.uid, {})
         if holders:
-            self._records.holder_removed(job, "")
+            self._records.set_removed_holder(job, "")
         for _, holder in sorted(item for item in holders.items() if item[1].node_id not in records):
             self._records.record_assignment(job, holder.node_id, holder.due_wall_us or job.cursor_wall_us + 1)

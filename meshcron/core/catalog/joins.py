@@ -13,7 +13,7 @@ from meshcron.formats.pending import Arrival, Join, ParentRun, WaitingRun
 from meshcron.formats.protocol import Change
 
 
-def arrive(context: EntryContext, parent: Job, final: Execution, run: WaitingRun, age_us: int) -> None:
+def add_arrival(context: EntryContext, parent: Job, final: Execution, run: WaitingRun, age_us: int) -> None:
     """Queue the parent's run that has ended with `final`. `run` is the run of the child that it may start."""
     text = (run.env or {}).get(LOGICAL_TIME, "")
     time_us = logical_in(run.env) or as_of_us(run.env) or final.scheduled_wall_us

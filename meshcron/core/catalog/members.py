@@ -114,7 +114,7 @@ class Members:
         if entry.expired:
             self._state.expired = (*self._state.expired, member.node_id)[-EXPIRED_MAX:]
             self._context.rows.append(MetaRow("expired", " ".join(self._state.expired)))
-        self._context.roster_changed()
+        self._context.record_roster_change()
         return self._state.members[member.number]
 
     def _replace_silent(self, old: Member, entry: entries.MemberPut) -> list[WaitingRun]:
@@ -136,14 +136,14 @@ class Members:
         else:
             self._drop(old, entry.cluster_us)
         if inherits:
-            self._context.health.name_taken(old, entry.member)
+            self._context.health.on_name_taken(old, entry.member)
         return inherited
 
-    def describe(self, entry: entries.MemberTags) -> object:
+    def apply_tags(self, entry: entries.MemberTags) -> object:
         """Store the reported tags and host attributes of members. Agents that are no longer members are ignored."""
         for described in entry.items:
             if described.number in self._state.members:
-                self._context.describe(described)
+                self._context.put_description(described)
         return None
 
     def assign_tags(self, entry: entries.TagsAssigned) -> Member:
@@ -152,7 +152,7 @@ class Members:
         if member is None:
             raise NotFound("member", entry.node_id)
         self._context.rows += assigned_tags.assign(self._state, member.name, entry.changes)
-        self._context.roster_changed()  # the member list carries the tags to agents without the log
+        self._context.record_roster_change()  # the member list carries the tags to agents without the log
         return member
 
     def wake(self, entry: entries.MachinesWake) -> WakeResponse | None:
@@ -170,7 +170,7 @@ class Members:
         first, senders = members[items[0].wake.number], filter(None, map(members.get, items[0].senders))
         return WakeResponse(first.name, first.node_id, tuple(sorted(sender.name for sender in senders)))
 
-    def started(self, entry: entries.MemberStarted) -> object:
+    def apply_started(self, entry: entries.MemberStarted) -> object:
         """Record that a member has booted, and create waiting runs of its `@reboot` jobs. Raises DecideAgain."""
         member = self._state.members.get(entry.number)
         if member is None or entry.start <= member.started:
@@ -227,12 +227,12 @@ class Members:
         self._context.rows.append(Drop("members", (member.node_id,)))
         self._context.drop_tokens_of(frozenset({member.node_id}))
         self._context.drop_descriptions()
-        self._context.roster_changed()
+        self._context.record_roster_change()
         open_there = sorted(id_ for id_, execution in self._state.open.items() if execution.node_id == member.node_id)
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="its agent was removed") for id_ in open_there)
-        self._outcomes.results(entries.Results(cluster_us, items))
+        self._outcomes.apply_results(entries.Results(cluster_us, items))
 
-    def roster(self, entry: entries.Roster) -> object:
+    def apply_roster(self, entry: entries.Roster) -> object:
         """Replace the set of voters.
 
         If a member loses its vote and a new agent has already taken its name, the member is also marked as leaving.
@@ -243,7 +243,7 @@ class Members:
                 goes = member.leaving or (not votes and NAME_TAKEN in member.name)
                 self._state.members[number] = replace(member, voter=votes, leaving=goes)
                 self._context.rows.append(MemberRow(self._state.members[number]))
-        self._context.roster_changed()
+        self._context.record_roster_change()
         return None
 
     def hand_over(self, entry: entries.HandOver) -> object:

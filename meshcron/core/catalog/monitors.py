@@ -56,30 +56,30 @@ class Monitors:
         self._outcomes = outcomes
         self._children = children
 
-    def job_saved(self, response: JobResponse) -> JobResponse:
+    def on_job_saved(self, response: JobResponse) -> JobResponse:
         """Create the state of a new monitor. Returns the response for the client."""
         if response.created and response.view.job.is_monitor:
             self._keep(MonitorState(response.view.uid))
         return replace(response, open_executions=()) if response.view.job.is_monitor else response
 
-    def job_deleted(self, response: JobResponse) -> JobResponse:
+    def on_job_deleted(self, response: JobResponse) -> JobResponse:
         """Revoke the URL of a deleted monitor and drop its open runs. Returns the response for the client."""
         if not response.view.job.is_monitor:
             return response
         self._context.rows += self._state.monitors.drop(response.view.uid)
         if hidden := self._state.hidden.get(response.view.uid):
             items = tuple(ResultItem(execution_id=id_, kind="killed") for id_ in sorted(hidden.open_ids))
-            self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
+            self._outcomes.apply_results(entries.Results(self._state.clock.cluster_us, items))
         return replace(response, open_executions=())
 
-    def url_set(self, entry: entries.PingUrlSet) -> JobResponse:
+    def set_url(self, entry: entries.PingUrlSet) -> JobResponse:
         monitor = self._state.monitors.by_uid.get(entry.uid)
         if monitor is None:
             raise DecideAgain("the monitor was deleted meanwhile")
         self._keep(replace(monitor, sha256=entry.sha256, url_wall_us=entry.wall_us))
         return JobResponse(self._state.view(self._state.jobs[entry.uid]))
 
-    def pinged(self, entry: entries.Pinged) -> JobResponse:
+    def apply_ping(self, entry: entries.Pinged) -> JobResponse:
         """Start a run, add to its output, or end it. Raises Conflict if too many runs are open."""
         state, ping = self._state.jobs.get(entry.uid), entry.ping
         if state is None or (state.revision, state.epoch) != (entry.revision, entry.epoch):
@@ -92,7 +92,7 @@ class Monitors:
             return JobResponse(self._state.view(state))
         if run is None and ping.signal == "start" and len(state.open_ids) >= OPEN_MAX:
             raise Conflict(RID, f"{OPEN_MAX} runs of this monitor are open", "end each run with the rid of its start")
-        run = run or self._started(state, entry)
+        run = run or self._start_run(state, entry)
         output = _appended(run.output_tail, ping.output)
         run = replace(run, output_tail=output, output_bytes=run.output_bytes + ping.output_bytes)
         self._state.add_open(run)
@@ -102,10 +102,10 @@ class Monitors:
         if ping.signal in ("start", "log"):
             self._context.rows.append(state.state_row())
         else:
-            self._outcomes.results(entries.Results(entry.cluster_us, (_reported(state, run, entry),)))
+            self._outcomes.apply_results(entries.Results(entry.cluster_us, (_reported(state, run, entry),)))
         return JobResponse(self._state.view(state), run_id=run.run_id)
 
-    def missed(self, entry: entries.PingsMissed) -> object:
+    def apply_missed(self, entry: entries.PingsMissed) -> object:
         """Record a range of ticks without a ping as one lost run: nobody knows whether the task ran."""
         state = self._state.jobs.get(entry.uid)
         seen = entry.revision, entry.epoch, entry.from_wall_us
@@ -113,7 +113,7 @@ class Monitors:
             raise DecideAgain("a ping arrived, or the monitor changed meanwhile")
         run_id = tick_run_id(entry.uid, entry.epoch, entry.from_wall_us)
         final = replace(
-            self._new_run(state, run_id, entry.from_wall_us),
+            self._create_run(state, run_id, entry.from_wall_us),
             trigger="schedule",
             status=Status.LOST,
             reason=entry.reason,
@@ -127,19 +127,19 @@ class Monitors:
         self._context.applied.closed.append(final)
         self._context.applied.touched.add(state.uid)
         self._context.finish(state, final, Origin.RESULT)
-        self._children.run_ended(state, final, entry.cluster_us)
+        self._children.on_run_ended(state, final, entry.cluster_us)
         self._context.rows += [ExecutionRow(final), state.state_row()]
         return None
 
-    def _started(self, state: JobState, entry: entries.Pinged) -> Execution:
+    def _start_run(self, state: JobState, entry: entries.Pinged) -> Execution:
         return replace(
-            self._new_run(state, f"{state.uid}-x{self._context.index}", entry.wall_us),
+            self._create_run(state, f"{state.uid}-x{self._context.index}", entry.wall_us),
             due_cluster_us=entry.cluster_us,
             started_wall_us=entry.wall_us,
             env={RID: entry.ping.rid, **(entry.env or {})} if entry.ping.rid else entry.env,
         )
 
-    def _new_run(self, state: JobState, run_id: str, wall_us: int) -> Execution:
+    def _create_run(self, state: JobState, run_id: str, wall_us: int) -> Execution:
         """Build the execution of a new run. It takes over the log pings that arrived since the last run."""
         monitor = self._state.monitors.by_uid[state.uid]
         self._keep(replace(monitor, output="", output_bytes=0))

@@ -53,7 +53,7 @@ class Outcomes:
         self._children = children
         self._state = context.state
 
-    def started(self, entry: entries.Started) -> object:
+    def apply_started(self, entry: entries.Started) -> object:
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
             if execution and not execution.is_check and (execution.status, Status.RUNNING) in STATUS_CHANGES:
@@ -65,7 +65,7 @@ class Outcomes:
                     self._context.health.alerts.on_execution_started(job, running)
         return None
 
-    def asleep(self, entry: entries.MachinesAsleep) -> object:
+    def apply_asleep(self, entry: entries.MachinesAsleep) -> object:
         """Record which machines sleep. A run that is left with only such machines has its result on the others."""
         for node_id in entry.awake:
             if node_id in self._state.asleep and self._state.judges_open_runs:
@@ -78,10 +78,10 @@ class Outcomes:
                 self._context.given_up.add(execution.run_id)
         return None
 
-    def results(self, entry: entries.Results, is_old: bool = False) -> object:
+    def apply_results(self, entry: entries.Results, is_old: bool = False) -> object:
         """Record the results of open executions, and late results of lost ones. Unknown executions are ignored.
 
-        Results that are old cause no retry. Child jobs follow only the newest (`Children.reported_late`).
+        Results that are old cause no retry. Child jobs follow only the newest (`Children.on_late_report`).
         """
         states: dict[int, JobState] = {}
         for move in entry.moves:
@@ -138,7 +138,7 @@ class Outcomes:
                 self._context.finish(state, ended, Origin.RESULT)
             elif not self._state.has_health:
                 state.last_status = final.status.value
-            self._children.run_ended(state, final, cluster_us)
+            self._children.on_run_ended(state, final, cluster_us)
 
     def _excludes_others(self, state: JobState, lost: Execution) -> bool:
         """Whether a process must not run beside later runs. The machine of a standalone job enforces that itself."""
@@ -219,7 +219,7 @@ class LostExecutions:
             lost = replace(lost, stop="")  # if it never started, it still may
         reported = finished(lost, _as_shutdown(self._state, lost, item))
         if reported is None:  # for example, the machine too reports it as lost
-            self._explain(late, item)
+            self._update_reason(late, item)
             return
         self._context.drop_pending(late)
         state = self._state.jobs.get(late.uid)
@@ -257,7 +257,7 @@ class LostExecutions:
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
             self._context.finish(state, final, Origin.LATE_RESULT)
-            self._children.run_ended(state, final, cluster_us)
+            self._children.on_run_ended(state, final, cluster_us)
             return
         if not late.is_counted:
             return  # the next attempt determines the outcome
@@ -269,7 +269,7 @@ class LostExecutions:
         if waits_again and self._state.has_health:
             self._context.health.forget_loss(state, final)
 
-    def _explain(self, late: LateResult, item: ResultItem) -> None:
+    def _update_reason(self, late: LateResult, item: ResultItem) -> None:
         """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays
         `lost`."""
         if self._state.protocol < Change.RESTART_REASONS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:

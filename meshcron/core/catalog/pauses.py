@@ -101,7 +101,7 @@ class Pauses:
             drain = entry.drain or bool(old and old.drain)
             self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by, drain=drain))
 
-    def clock_stepped(self, before_wall_us: int, now_wall_us: int) -> None:
+    def on_clock_step(self, before_wall_us: int, now_wall_us: int) -> None:
         """Adjust the pauses after the clock stepped back, so that a pause that has ended does not apply a second
         time."""
         for part in list(self._state.paused_parts.values()):

@@ -42,7 +42,7 @@ class SuspensionRecords:
             index=now.index,
         )
         self._store(suspension)
-        self._notifications.job_suspended(job, suspension, entry.cluster_us)
+        self._notifications.notify_job_suspended(job, suspension, entry.cluster_us)
         return None
 
     def _store(self, suspension: Suspension) -> None:
@@ -64,4 +64,4 @@ class SuspensionRecords:
 
     def _end(self, job: JobState, *, has_succeeded: bool) -> None:
         self._context.rows += self._state.health.drop_suspension(job.uid)
-        self._notifications.job_resumed(job, has_succeeded=has_succeeded)
+        self._notifications.notify_job_resumed(job, has_succeeded=has_succeeded)

@@ -48,7 +48,7 @@ class Ticks:
         self._away = away
         self._state = context.state
 
-    def intents(self, entry: entries.Intents) -> object:
+    def apply_intents(self, entry: entries.Intents) -> object:
         """Apply the leader's decisions to launch runs: create the executions of each decision that is still valid."""
         self._context.record_clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
@@ -63,7 +63,7 @@ class Ticks:
             )
             pending = self._state.waiting[item.pending_key] if item.pending_key else None
             if pending is not None and item.waits:
-                self._away.explain(state, pending, item.waits, entry.cluster_us, drains=item.reason == IN_USE)
+                self._away.set_reason(state, pending, item.waits, entry.cluster_us, drains=item.reason == IN_USE)
                 continue
             if pending is not None:
                 self._context.drop_pending(pending)
@@ -199,7 +199,7 @@ class Ticks:
         if has_started:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
         if item.down or item.held or not item.targets:
-            self._not_launched(state, item, run_id, pending)
+            self._handle_not_launched(state, item, run_id, pending)
 
     def _time_in_queue_us(self, item: Intent, pending: WaitingRun | None) -> int:
         """Return how long a manual run has waited for the previous run of its job. That wait has no deadline.
@@ -212,7 +212,7 @@ class Ticks:
         requested_us = item.tick_wall_us - self._state.clock.offset_us
         return max(0, item.due_cluster_us - requested_us)
 
-    def _not_launched(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
+    def _handle_not_launched(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
         """Handle the machines of a run that are offline or paused, or a run without machines."""
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
         if waiting and self._away.waits(state, item.trigger):
@@ -269,7 +269,7 @@ class Ticks:
         self._move(state, entry.to_wall_us, entry.next_wall_us)
         return None
 
-    def queued(self, entry: entries.Queued) -> object:
+    def apply_queued(self, entry: entries.Queued) -> object:
         """Make a run wait for its job's previous run, or for its lock. Raises DecideAgain."""
         is_backfill = entry.backfill or is_backfill_run(entry.run_id)
         is_as_of = self._state.protocol >= Change.PAST_RUNS and bool(as_of_us(entry.env))

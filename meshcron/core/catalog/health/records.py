@@ -200,7 +200,7 @@ class HealthRecords:
         if self._state.judges_open_runs:
             self._rows += open_runs.note_trigger(self._state, job, wall_us)
 
-    def parent_disabled(self, job: JobState, tick_wall_us: int) -> None:
+    def on_parent_disabled(self, job: JobState, tick_wall_us: int) -> None:
         """Note the first scheduled time at which a parent job will not trigger its children."""
         self._put(replace(whole_record(self._state, job), disabled_tick_wall_us=tick_wall_us))
 
@@ -214,7 +214,7 @@ class HealthRecords:
         if not self._health.is_derived:
             self._rows += self._health.set_derived()
 
-    def clock_stepped(self, entry: entries.ClockStep) -> None:
+    def on_clock_step(self, entry: entries.ClockStep) -> None:
         """Start counting again for all jobs. A small step loses and repeats no run, and may come with every boot."""
         counting = self._health.counting
         if counting and abs(entry.to_offset_us - entry.from_offset_us) > REPEAT_US:
@@ -265,9 +265,9 @@ class HealthRecords:
         """Follow a job that was just stored. `old` is its previous definition."""
         new, now = job.job, self._now
         if old is not None and (old.tags != new.tags or is_per_machine(old) != is_per_machine(new)):
-            self._machines_edited(job)
+            self._on_machines_edited(job)
         if old is not None and _limits(old) != _limits(new) and self._state.judges_open_runs:
-            self._limits_edited(job, old)
+            self._on_limits_edited(job, old)
         is_resumed = old is not None and old.paused_until > now.wall_us >= new.paused_until
         if old is not None and (is_resumed or _times(old) != _times(new)):
             self._put(outcomes.counting_from(whole_record(self._state, job), now.wall_us, now))
@@ -278,14 +278,14 @@ class HealthRecords:
             for health in self._health.of(job.uid):
                 self._put(outcomes.not_overdue(health))
 
-    def _machines_edited(self, job: JobState) -> None:
-        self.holder_removed(job, "")
+    def _on_machines_edited(self, job: JobState) -> None:
+        self.set_removed_holder(job, "")
         members = {member.node_id: member for member in self._state.members.values()}
         for health in self._health.of(job.uid):
             if health.node_id:
                 self._follow(job, health, members.get(health.node_id))
 
-    def _limits_edited(self, job: JobState, old: Job) -> None:
+    def _on_limits_edited(self, job: JobState, old: Job) -> None:
         """Take the time in which a job could not run off its age. If it is unknown when the job was disabled, as for
         one that was created so, the age starts now."""
         whole = whole_record(self._state, job)
@@ -293,14 +293,14 @@ class HealthRecords:
         for health in self._health.of(job.uid):
             self._put(outcomes.without_inactive_time(health, old, whole.disabled_cluster_us, self._now))
 
-    def members_changed(self, node_ids: Iterable[str]) -> None:
+    def on_members_changed(self, node_ids: Iterable[str]) -> None:
         """Follow machines that were removed or renamed, or whose tags have changed."""
         for node_id in sorted(self._health.by_node.keys() & set(node_ids)):
             member = self._state.member_of(node_id)
             for uid in sorted(self._health.by_node[node_id]):
                 self._follow(self._state.jobs[uid], self._health.by_job[uid][node_id], member)
 
-    def name_taken(self, old: Member, new: Member) -> None:
+    def on_name_taken(self, old: Member, new: Member) -> None:
         """Keep the age of the jobs with `overdue_after`. Their missed runs are no problem, so a machine that loses its
         data at each boot could otherwise never become overdue."""
         for uid in sorted(self._health.by_node.get(old.node_id, ())):
@@ -335,7 +335,7 @@ class HealthRecords:
             whole = outcomes.counting_from(whole, max(self._now.wall_us, job.cursor_wall_us), self._now)
         self._put(whole)
 
-    def holder_removed(self, job: JobState, name: str) -> None:
+    def set_removed_holder(self, job: JobState, name: str) -> None:
         """Remember a removed machine that may still start a standalone job; "" = forget it."""
         whole = self._health.get(job.uid)
         is_remembered = whole is not None and bool(whole.removed_holder)

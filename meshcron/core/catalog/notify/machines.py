@@ -109,9 +109,9 @@ class MachineReports:
             notice = Notice(event="machine_down", job="", agent=name, at_wall_us=since_wall_us)
             yield from self._addressed(notice, impact.jobs_of(name), state.receivers.keys() - informed)
         if entry.clocks:
-            yield from self._clocks(entry)
+            yield from self._record_clocks(entry)
 
-    def _clocks(self, entry: entries.MachineStates) -> Iterator[Addressed]:
+    def _record_clocks(self, entry: entries.MachineStates) -> Iterator[Addressed]:
         """Record which clocks are wrong, and yield a notice for each that was not known to be."""
         state, known = self._state, self._state.wrong_clocks
         wrong = (known - {name for name, _ in entry.clocks}) | {name for name, problem in entry.clocks if problem}
@@ -122,7 +122,7 @@ class MachineReports:
                 notice = Notice(event="clock", job="", agent=name, at_wall_us=entry.wall_us, reason=problem)
                 yield from self._addressed(notice, [], state.receivers)
 
-    def clock_stepped(self, entry: entries.ClockStep) -> Iterator[Addressed]:
+    def clock_step_notices(self, entry: entries.ClockStep) -> Iterator[Addressed]:
         """Yield the notices about a large step of the cluster's wall time."""
         by_us = entry.to_offset_us - entry.from_offset_us
         if self._state.protocol >= Change.CLOCK_EVENTS and abs(by_us) >= NOTIFY_US:

@@ -78,20 +78,20 @@ class Notifications:
     def on_entry_applied(self, entry: entries.Entry) -> None:
         """Queue the notifications that result from an entry that was just applied."""
         if isinstance(entry, entries.ResourcePut | entries.ResourceDelete):
-            self._receiver_changed(entry)
+            self._on_receiver_changed(entry)
         if self._state.protocol < Change.NOTIFICATIONS:
             return
         if self._state.down and self._state.roster_index == self._context.index:
             self._machines.forget_removed()
         if isinstance(entry, entries.ClockStep):
-            for subscription, notice in self._machines.clock_stepped(entry):
+            for subscription, notice in self._machines.clock_step_notices(entry):
                 self._add(subscription, notice, entry.cluster_us)
         if isinstance(entry, entries.JobPut):
             self._streaks.on_job_edited(entry)
         may_pause = any(ended.job.job.pause_after for ended in self._context.ended)
         if self._state.receivers or self._state.run_results.runs or may_pause:
             now_us = self._now_us(entry)
-            results = self._runs.results() if self._state.protocol >= Change.WHOLE_RUNS else {}
+            results = self._runs.record_results() if self._state.protocol >= Change.WHOLE_RUNS else {}
             self._streaks.count(results.values())
             if self._state.has_health:
                 results = self._runs.with_health(results)
@@ -99,9 +99,9 @@ class Notifications:
             for ended in sorted(self._context.ended, key=lambda ended: ended.final.status is Status.SUCCESS):
                 self._on_execution_ended(ended, results.get(ended.final.run_id), now_us)
             for result in results.values():
-                self._run_ended(result, now_us)
+                self._on_run_ended(result, now_us)
         for ended in self._context.failed_backfills:
-            self._backfill_failed(ended, self._now_us(entry))
+            self._notify_failed_backfill(ended, self._now_us(entry))
         self._forget_deleted()
 
     def _forget_deleted(self) -> None:
@@ -117,7 +117,7 @@ class Notifications:
             return max(last_us, entry.to_wall_us - offset_us)
         return max(last_us, getattr(entry, "cluster_us", 0))
 
-    def _receiver_changed(self, entry: entries.ResourcePut | entries.ResourceDelete) -> None:
+    def _on_receiver_changed(self, entry: entries.ResourcePut | entries.ResourceDelete) -> None:
         kind, name = (
             (entry.kind, entry.name)
             if isinstance(entry, entries.ResourceDelete)
@@ -139,7 +139,7 @@ class Notifications:
 
     # Results of whole runs
 
-    def _run_ended(self, result: Result, now_us: int) -> None:
+    def _on_run_ended(self, result: Result, now_us: int) -> None:
         """Send the result of a run to the receivers of kind `ping`, and count the run for daily summaries."""
         job, final = result.about.job, result.about.final
         if is_shutdown(final):
@@ -174,7 +174,7 @@ class Notifications:
             if self._state.protocol < Change.WHOLE_RUNS or not is_unbatched(subscription.receiver)
         ]
 
-    def _backfill_failed(self, ended: Ended, now_us: int) -> None:
+    def _notify_failed_backfill(self, ended: Ended, now_us: int) -> None:
         """Queue the only notice of a backfill. It leaves the job's track alone, so no recovery follows."""
         notice = self._notice(ended, "failure", Track(uid=ended.job.uid, failures=1), now_us)
         notice = replace(notice, paused_after="", backfill_wall_us=time_of(ended.final))
@@ -208,7 +208,7 @@ class Notifications:
             if final.started_wall_us and any("long" in subscription.on for subscription in subscriptions):
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
-            self._after_success(ended, result, track, self._by_execution(subscriptions), now_us)
+            self._on_success(ended, result, track, self._by_execution(subscriptions), now_us)
             # A warning is sent in addition to the notifications of a success.
             if final.has_warning and any("warning" in subscription.on for subscription in subscriptions):
                 self._notify(ended, ["warning"], self._track(ended.job), self._by_execution(subscriptions), now_us)
@@ -268,7 +268,7 @@ class Notifications:
             return track
         return replace(counted, missed_wall_us=final.scheduled_wall_us)
 
-    def _after_success(
+    def _on_success(
         self, ended: Ended, result: Result | None, track: Track, subscriptions: list[Subscription], now_us: int
     ) -> None:
         """Queue the notifications for a successful execution."""
@@ -372,7 +372,7 @@ class Notifications:
             self._notify(about, [item.event], track, subscriptions, entry.cluster_us)
         return None
 
-    def silent(self, job: JobState, about: Execution, cluster_us: int) -> None:
+    def notify_silent(self, job: JobState, about: Execution, cluster_us: int) -> None:
         """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
         if has_age_limit(job.job):
             return
@@ -381,14 +381,14 @@ class Notifications:
             ended = Ended(job, replace(about, run_id=""), job.last_success_wall_us)
             self._notify(ended, ["missed"], track, subscriptions, cluster_us)
 
-    def job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
+    def notify_job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
         """Queue the notification that a job is overdue. The backoff of missed runs does not apply to it."""
         for subscription in subscriptions_of(self._state.receivers, job.job):
             self._keep(self._after_missed_alert(self._track(job), [subscription]))
             if "missed" in subscription.on:
                 self._add(subscription, notice, cluster_us)
 
-    def job_suspended(self, job: JobState, suspension: Suspension, cluster_us: int) -> None:
+    def notify_job_suspended(self, job: JobState, suspension: Suspension, cluster_us: int) -> None:
         """Queue the notification that an internal error keeps a job from running."""
         notice = Notice(
             event="missed",
@@ -402,7 +402,7 @@ class Notifications:
             if "missed" in subscription.on:
                 self._add(subscription, notice, cluster_us)
 
-    def job_resumed(self, job: JobState, *, has_succeeded: bool) -> None:
+    def notify_job_resumed(self, job: JobState, *, has_succeeded: bool) -> None:
         """Report the recovery of a job whose suspension has ended, or else have its next success do that."""
         subscriptions = self._by_execution(list(subscriptions_of(self._state.receivers, job.job)))
         if not has_succeeded or self._state.health.has_problem(job.uid, job.job):

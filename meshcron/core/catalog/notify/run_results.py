@@ -43,7 +43,7 @@ class RunTracker:
         self._context = context
         self._state = context.state
 
-    def results(self) -> dict[str, Result]:
+    def record_results(self) -> dict[str, Result]:
         """Record the executions that the current entry has finished. Returns the new and changed run results, by run
         id."""
         records, context = self._state.run_results, self._context
@@ -118,7 +118,7 @@ class RunTracker:
         has_gaps = state.has_one_waiting_model
         finals = [execution.final for execution in ended]
         for final in finals:
-            run = run.add(final, is_missed=problem_of(final, state.protocol) == "missed", has_gaps=has_gaps)
+            run = run.with_outcome(final, is_missed=problem_of(final, state.protocol) == "missed", has_gaps=has_gaps)
 
         job = ended[0].job if ended else state.jobs.get(run.uid)
         is_open = policy.is_open(state, run.run_id)

@@ -65,11 +65,11 @@ class Holders:
         if isinstance(entry, entries.JobPut | entries.JobDelete | entries.JobSuspended):
             for uid in sorted(applied.touched):
                 if uid in state.holders.jobs or uid in state.holders.by_job:
-                    self._job_changed(uid)
+                    self._on_job_changed(uid)
         elif isinstance(entry, entries.MemberTags):
-            self._members_changed(described.number for described in entry.items if described.number in state.members)
+            self._on_members_changed(described.number for described in entry.items if described.number in state.members)
         elif state.roster_index == self._context.index:
-            self._roster_changed(entry)
+            self._on_roster_changed(entry)
         elif isinstance(entry, SETTINGS):
             applied.redefined |= state.holders.jobs
         if isinstance(entry, entries.JobRename) and (job := state.jobs.get(entry.uid)):
@@ -83,19 +83,19 @@ class Holders:
 
     # Which machines hold a job
 
-    def _job_changed(self, uid: int) -> None:
+    def _on_job_changed(self, uid: int) -> None:
         if job := self._state.jobs.get(uid):
             for holder in self._state.holders.of(uid):
                 since_us = max(job.cursor_wall_us, holder.since_wall_us if holder.stage == "waiting" else 0)
                 self.put(replace(holder, since_wall_us=since_us, decided=_decided(job, since_us)))
         self._assign(uid, sorted(self._state.members), is_new=True)
 
-    def _members_changed(self, members: Iterable[int]) -> None:
+    def _on_members_changed(self, members: Iterable[int]) -> None:
         changed = sorted(members)
         for uid in sorted(self._state.holders.jobs):
             self._assign(uid, changed, is_new=False)
 
-    def _roster_changed(self, entry: entries.Entry) -> None:
+    def _on_roster_changed(self, entry: entries.Entry) -> None:
         state = self._state
         wall_us = max(state.clock.cluster_us, getattr(entry, "cluster_us", 0)) + state.clock.offset_us
         why = "the machine was removed"
@@ -110,7 +110,7 @@ class Holders:
                     self._lose(holder, wall_us, why)
         if isinstance(entry, entries.MemberPut | entries.TagsAssigned):
             node_id = entry.member.node_id if isinstance(entry, entries.MemberPut) else entry.node_id
-            self._members_changed(number for number, member in state.members.items() if member.node_id == node_id)
+            self._on_members_changed(number for number, member in state.members.items() if member.node_id == node_id)
 
     def _assign(self, uid: int, members: list[int], *, is_new: bool) -> None:
         """Add those of `members` that should hold a job, and let the others leave."""
@@ -175,7 +175,7 @@ class Holders:
                 last = max(first, wall_us if is_due else job.cursor_wall_us)
                 self.record(holder, first, last, int(first == last), Status.LOST, f"{NO_REPORT}{holder.name}; {why}")
             if self._state.has_health:
-                self._context.health.holder_removed(job, holder.name)
+                self._context.health.set_removed_holder(job, holder.name)
         self.release(holder, wall_us)
         if job and holder.uid not in self._state.holders.by_job and last > job.cursor_wall_us:
             job.cursor_wall_us = last  # the leader's scheduler takes over, and must not record these ticks again
@@ -262,7 +262,7 @@ class Holders:
                 about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
                 if self._state.has_health:
                     self._context.health.mark_unreported(job, about)
-                self._notifications.silent(job, about, entry.cluster_us)
+                self._notifications.notify_silent(job, about, entry.cluster_us)
         return None
 
     def _note_result(self, final: Execution) -> None:

@@ -49,18 +49,18 @@ class LocalRuns:
         job, wall_us = self._state.jobs.get(holder.uid), entry.cluster_us + self._state.clock.offset_us
         unknown = Counts() if report.kind == "received" else report.counts - holder.counts - report.own_counts
         if job and max(unknown.succeeded, unknown.failed, unknown.skipped) > 0:
-            holder = self._merged(holder, report, unknown)
+            holder = self._record_merged(holder, report, unknown)
         if report.kind == "received":
             self._lose_open(holder, entry.cluster_us)
         elif report.kind == "skipped" and job:
-            holder = self._skipped(job, holder, report, min(0, unknown.skipped))
+            holder = self._record_skipped(job, holder, report, min(0, unknown.skipped))
         elif report.kind in ("started", "ended"):
             holder = replace(holder, skip=None)
             is_old = _is_old(job, report, some, entry)
-            self._run(job, holder, report, entry.cluster_us, is_old=is_old)
+            self._record_run(job, holder, report, entry.cluster_us, is_old=is_old)
             if is_old and report.number >= some.newest_result:
                 run_id = local_run_id(holder.uid, holder.node_id, report.run)
-                self._children.reported_late(run_id, _age_us(report, entry), entry.cluster_us)
+                self._children.on_late_report(run_id, _age_us(report, entry), entry.cluster_us)
         if job is None and report.kind in ("started", "ended"):
             self._skip_repeats(holder, report.tick_wall_us)
         cursor_us = min(report.cursor_wall_us, wall_us + REPEAT_US)  # the machine's clock may be years ahead
@@ -80,7 +80,9 @@ class LocalRuns:
             self._holders.keep_decided(holder.uid, report.cursor_wall_us)
             self._holders.release(holder, cursor_us)
 
-    def _run(self, job: JobState | None, holder: Holder, report: Report, cluster_us: int, *, is_old: bool) -> None:
+    def _record_run(
+        self, job: JobState | None, holder: Holder, report: Report, cluster_us: int, *, is_old: bool
+    ) -> None:
         """Record the start or the result of a run. The run may be on record already, as running or as lost.
 
         If its record is final, the report comes from a disk that was rolled back, and changes nothing.
@@ -111,7 +113,9 @@ class LocalRuns:
             self._context.rows.append(ExecutionRow(execution))
             self._context.health.alerts.on_execution_started(job, execution)
         if report.result is not None:
-            self._outcomes.results(entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old)
+            self._outcomes.apply_results(
+                entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old
+            )
 
     def _skip_repeats(self, holder: Holder, tick_wall_us: int) -> None:
         """A machine has run a deleted job, so it does not catch up on that time for a new job of the same name."""
@@ -124,7 +128,7 @@ class LocalRuns:
                 self._context.drop_pending(run)
                 self._context.record_pending(new, run, ALREADY_RUN)
 
-    def _skipped(self, job: JobState, holder: Holder, report: Report, known: int) -> Holder:
+    def _record_skipped(self, job: JobState, holder: Holder, report: Report, known: int) -> Holder:
         """Record skipped ticks. `known` is the negative number of those that an earlier form of the report had."""
         count, last = max(1, report.count + known) if report.count else 0, report.until_wall_us
         before = holder.skip
@@ -141,7 +145,7 @@ class LocalRuns:
         self._context.finish(job, replace(record, count=count), Origin.RECORD)
         return replace(holder, skip=skip)
 
-    def _merged(self, holder: Holder, report: Report, counts: Counts) -> Holder:
+    def _record_merged(self, holder: Holder, report: Report, counts: Counts) -> Holder:
         """Store one record for the reports before `report` that the machine had no room to keep."""
         succeeded, failed, skipped = max(0, counts.succeeded), max(0, counts.failed), max(0, counts.skipped)
         first, last = report.merged or (report.cursor_wall_us, report.cursor_wall_us)
@@ -156,7 +160,7 @@ class LocalRuns:
         found = (self._state.open[id_] for id_ in sorted(job.open_ids if job else ()))
         theirs = [execution.id for execution in found if execution.is_local and execution.node_id == holder.node_id]
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason=NO_EXIT_STATUS) for id_ in theirs)
-        self._outcomes.results(entries.Results(cluster_us, items))
+        self._outcomes.apply_results(entries.Results(cluster_us, items))
 
 
 def _age_us(report: Report, entry: entries.LocalRuns) -> int:

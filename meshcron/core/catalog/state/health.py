@@ -59,7 +59,7 @@ class HealthStates(Struct):
     def load(self, meta: Mapping[str, str]) -> None:
         for key, text in meta.items():
             if key.startswith(HEALTH):
-                self._index(_health(text))
+                self._add_to_index(_health(text))
             elif key.startswith(ATTEMPT):
                 self.put_attempt(_execution(text))
             elif key.startswith(OPEN_RUN):
@@ -90,10 +90,10 @@ class HealthStates(Struct):
     def put(self, health: Health) -> list[Row]:
         if self.get(health.uid, health.node_id) == health:
             return []
-        self._index(health)
+        self._add_to_index(health)
         return [MetaRow(_key(health), _encode(health).decode())]
 
-    def _index(self, health: Health) -> None:
+    def _add_to_index(self, health: Health) -> None:
         self.by_job.setdefault(health.uid, {})[health.node_id] = health
         if health.node_id:
             self.by_node.setdefault(health.node_id, set()).add(health.uid)

@@ -34,7 +34,7 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
     reported: str = ""
     """The last result that was reported, as returned by `kind_of`; empty if none was reported."""
 
-    def add(self, final: Execution, *, is_missed: bool, has_gaps: bool) -> RunResult:
+    def with_outcome(self, final: Execution, *, is_missed: bool, has_gaps: bool) -> RunResult:
         """Return a copy of this record with the outcome of `final` added. `final` has finished and will not be retried.
 
         An execution that was skipped counts only if it was missed (`is_missed`), or is a gap. Before protocol 5

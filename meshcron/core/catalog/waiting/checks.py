@@ -43,7 +43,7 @@ class Checks:
     def intercept(self, execution: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
         """Return the result with which an open execution finishes, or None if its record continues."""
         if execution.is_check:
-            return self._checked(execution, item, cluster_us)
+            return self._apply_result(execution, item, cluster_us)
         state = self._state.jobs.get(execution.uid)
         if execution.stop and never_started(item) and execution.node_id in policy.sleepers(self._state):
             return replace(item, reason=STOPPED)  # the order expired before the stop arrived, and nobody misses it
@@ -62,7 +62,7 @@ class Checks:
         self._waiting.hold(state, successor, not_before_us=cluster_us + AGAIN_US)
         return None
 
-    def _checked(self, check: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
+    def _apply_result(self, check: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
         """Apply the result of a check. Returns the result with which its execution ends, or None if it continues."""
         run = self._state.waiting.get(check_key(check.id))
         state = self._state.jobs.get(check.uid)

@@ -189,7 +189,7 @@ class WaitingStore:
 
     def retry_after_boot(self, state: JobState, failed: Execution, due_us: int) -> None:
         """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock."""
-        retry = replace(self._next_attempt(failed), trigger="retry", due_cluster_us=due_us)
+        retry = replace(self._create_next_attempt(failed), trigger="retry", due_cluster_us=due_us)
         self.hold(state, retry, not_before_us=due_us, excused_us=policy.boot_grace_us(self._state, failed.node_id))
 
     def _waiting_run(self, execution: Execution, reason: str) -> WaitingRun:
@@ -326,7 +326,7 @@ class WaitingStore:
 
     # The leader's decisions
 
-    def explain(self, state: JobState, run: WaitingRun, reason: str, cluster_us: int, *, drains: bool) -> None:
+    def set_reason(self, state: JobState, run: WaitingRun, reason: str, cluster_us: int, *, drains: bool) -> None:
         """Change what a run waits for. With `drains`, it is a reboot that waits for the runs on its machine.
 
         A drain stops the deadline of every run that it concerns. A pause does, unless it has a scheduled time to keep.
@@ -350,7 +350,7 @@ class WaitingStore:
 
     def _note_activity(self, run: WaitingRun, cluster_us: int) -> None:
         """A drain is progress in a rollout, so the other machines do not give up."""
-        self._children.rollout_step_began(replace(waiting_execution(self._state, run), due_cluster_us=cluster_us))
+        self._children.on_rollout_step_began(replace(waiting_execution(self._state, run), due_cluster_us=cluster_us))
 
     def apply_decision(self, state: JobState, item: Intent, run: WaitingRun) -> None:
         """Order the check or the command of a waiting execution, or skip it."""
@@ -395,7 +395,7 @@ class WaitingStore:
         """Order the job's own command for an execution that has waited."""
         self._context.open(replace(execution, reason=reason))
         if is_rollout_step:
-            self._children.rollout_step_began(execution)
+            self._children.on_rollout_step_began(execution)
 
     # An order that never started
 
@@ -417,7 +417,7 @@ class WaitingStore:
         self._context.rows.append(ExecutionRow(final))
         is_awaited = state.job.has_conditions and self._state.has_one_waiting_model
         reason = WAITING_TO_START if is_awaited else AWAITS_AGENT
-        self.put(state, self._waiting_run(self._next_attempt(final), reason))
+        self.put(state, self._waiting_run(self._create_next_attempt(final), reason))
         return None
 
     def waits_after_sleep(self, state: JobState, unstarted: Execution, item: ResultItem, cluster_us: int) -> bool:
@@ -466,7 +466,7 @@ class WaitingStore:
             return f"{MISSED}; start_deadline is {spaced(job.start_deadline_us)}"
         return too_late(job)
 
-    def _next_attempt(self, final: Execution) -> Execution:
+    def _create_next_attempt(self, final: Execution) -> Execution:
         attempt = final.attempt + 1
         return replace(
             final,
