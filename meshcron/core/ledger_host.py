@@ -88,7 +88,7 @@ class AgentHost:
         return self._handshake().check_may_lead(now, is_current=is_current)
 
     def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
-        self._handshake().ledger_seen(cluster, leader, gates, turn)
+        self._handshake().on_etcd_reading(cluster, leader, gates, turn)
 
     def on_cluster_recovered(self, generation: int, turn: Turn) -> None:
         self._merging().on_cluster_recovered(generation, turn)

@@ -1176,7 +1176,7 @@ MUTATIONS = (
         "who is refused forms no cluster",
         Handshake,
         "_on_join_refused",
-        "self._admission.formation.heard_of_cluster(turn.now.boot_us)",
+        "self._admission.formation.on_cluster_reported(turn.now.boot_us)",
         "pass",
         partial(not_joined, membership.test_an_agent_that_a_cluster_refuses_does_not_form_its_own_cluster),
         "it was a cluster of its own, and began anew",
@@ -1202,7 +1202,7 @@ MUTATIONS = (
     Mutation(
         "nobody waits for one that looks for its own",
         Formation,
-        "heard_newcomer",
+        "on_newcomer",
         "profile.can_vote and (not remembers or bool(self._remembers()))",
         "profile.can_vote",
         membership.test_wiped_agents_form_a_new_cluster_while_another_agent_still_looks_for_the_old_one,
@@ -1274,7 +1274,7 @@ MUTATIONS = (
     Mutation(
         "an address that leads to this machine is no other newcomer",
         Admission,
-        "heard_newcomer",
+        "on_newcomer",
         "profile.node_id == self._node_id",
         "False",
         addresses.test_a_cluster_forms_when_each_machine_advertises_docker0_first,

@@ -156,7 +156,7 @@ class Admission:
             return bool(sought) and address.is_unconfirmed and (address.node_id in sought or host in first_hosts)
 
         # Each limit keeps the first addresses of the list, so sort before it. The sorts are stable.
-        due = self._due_addresses(is_in_touch, now_us)
+        due = self._take_due_addresses(is_in_touch, now_us)
         if is_member:
             due.sort(key=is_preferred_outsider, reverse=True)
             due = self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us)
@@ -166,7 +166,7 @@ class Admission:
                 due.sort(key=is_urgent, reverse=True)  # the previous limit has moved unconfirmed addresses to the end
                 due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
         elif in_rounds:
-            due = self._search_round(due, now_us)
+            due = self._begin_search_round(due, now_us)
         else:
             due = due[:SEARCH_PROBES_MAX]
 
@@ -184,7 +184,7 @@ class Admission:
             del self._addresses[place]
         self.formation.agents = {address.node_id for address in self._addresses.values() if address.node_id}
 
-    def _due_addresses(self, is_in_touch: Callable[[str, int], bool], now_us: int) -> list[_Placed]:
+    def _take_due_addresses(self, is_in_touch: Callable[[str, int], bool], now_us: int) -> list[_Placed]:
         """Return the addresses that are due for a join request: untried ones first, then the least recently tried.
 
         The address of a reachable agent needs none, and is postponed to the next check.
@@ -220,7 +220,7 @@ class Admission:
         pause_us = self._waiting_round_us() if now_us < self.formation.wait_until_us else SECOND_US
         return self._round_boot_us and self._round_boot_us + pause_us
 
-    def _search_round(self, due: list[_Placed], now_us: int) -> list[_Placed]:
+    def _begin_search_round(self, due: list[_Placed], now_us: int) -> list[_Placed]:
         """Choose the addresses for one round of a new agent in a crowd. `due` has the least recently tried first.
 
         The most promising address is that of a member that can admit this agent. While no cluster is known, it is that
@@ -300,15 +300,15 @@ class Admission:
 
     # Searching for a cluster
 
-    def heard_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
+    def on_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
         """Record another agent that is searching for a cluster. `remembers` is its former cluster, or ""."""
         if profile.node_id == self._node_id:
             return  # the address leads back to this machine, as that of a container network can
-        self.formation.heard_newcomer(profile, remembers, now_boot_us)
+        self.formation.on_newcomer(profile, remembers, now_boot_us)
         for host in hosts_of(profile):
             self.learn(host, profile.endpoint.gate_port, profile.node_id, now_boot_us)
 
-    def being_admitted(self, host: str, port: int, now_boot_us: int) -> None:
+    def on_being_admitted(self, host: str, port: int, now_boot_us: int) -> None:
         """In a crowd, ask the member that is admitting this agent again soon, but only the first time.
 
         The members connect to a new member at once, and it rejects them until it has learned of its admission.
@@ -329,7 +329,7 @@ class Admission:
 
         This agent postpones forming its own cluster, and schedules a join request to that member.
         """
-        self.formation.heard_of_cluster(now_boot_us)
+        self.formation.on_cluster_reported(now_boot_us)
         for host in hosts_of(profile):
             self._call_back(host, profile, now_boot_us)
 

@@ -78,7 +78,7 @@ class Formation:
         ready_us, awake_us = self._ready_boot_us(), self._awake_boot_us + PROBE_MIN_US
         return min(ready_us, awake_us) if ready_us > now_boot_us else awake_us
 
-    def heard_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
+    def on_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
         """Record another agent that is searching. One that `remembers` a former cluster is not expected to form a new
         one, unless this agent has a former cluster too."""
         may_form = profile.can_vote and (not remembers or bool(self._remembers()))
@@ -100,7 +100,7 @@ class Formation:
         """Whether more agents are known than a small cluster has. Contacting them all would be quadratic in total."""
         return len(self.agents) > SMALL
 
-    def heard_of_cluster(self, now_boot_us: int) -> None:
+    def on_cluster_reported(self, now_boot_us: int) -> None:
         """Postpone forming a cluster, because another agent has reported an existing one."""
         self.wait_until_us = now_boot_us + (CROWD_WAIT_US if self.is_crowd() else WAIT_US)
 

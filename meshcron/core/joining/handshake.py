@@ -168,7 +168,7 @@ class Handshake:
 
     # On etcd
 
-    def ledger_seen(self, cluster: str, leader: str, gates: Iterable[tuple[str, int]], turn: Turn) -> None:
+    def on_etcd_reading(self, cluster: str, leader: str, gates: Iterable[tuple[str, int]], turn: Turn) -> None:
         """Handle a reading of etcd: its cluster id and its leader's node id ("" = none), and that leader's gates.
 
         This agent sends join requests to a leader whose heartbeats it does not receive. It may be new to the cluster,
@@ -179,7 +179,7 @@ class Handshake:
         if self._etcd.needs_move(turn.now.boot_us):
             self._report_refusal(Refused(other_ledger("embedded")), turn)
         elif leader and not self._known.is_heard(leader, turn.now) and self._etcd.is_due(leader, turn.now.boot_us):
-            self._etcd.request(leader, gates, self._build_hello(), turn)
+            self._etcd.send_requests(leader, gates, self._build_hello(), turn)
 
     def check_may_lead(self, now: Instant, *, is_current: bool = False) -> bool:
         """Whether this agent may become the leader on etcd. A removed or rejected agent may not admit itself.
@@ -241,7 +241,7 @@ class Handshake:
 
         hello = self._build_hello()
         if self._etcd is not None and not hello.cluster:
-            hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
+            hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `on_etcd_reading`
         members = len(self._known.roster())
         pause_us = SECOND_US if self._leadership.term is not None else outsider_pause_us(members, is_led=not unled)
         sought: frozenset[str] = frozenset()
@@ -459,7 +459,7 @@ class Handshake:
             if hello.cluster:
                 self._admission.on_member_join_request(profile, turn.now.boot_us)
             else:
-                self._admission.heard_newcomer(profile, hello.remembers, turn.now.boot_us)
+                self._admission.on_newcomer(profile, hello.remembers, turn.now.boot_us)
             return
         if self._clones.classify(profile, hello.echo, turn.now.boot_us):
             self._clones.on_join_request(profile, hello.echo, turn)
@@ -480,7 +480,7 @@ class Handshake:
         elif member is not None:
             self._known.learn(profile)
         else:
-            self._heard_outsider(hello, theirs, turn)
+            self._on_outsider_request(hello, theirs, turn)
         origin = self._known.origin
         if hello.cluster == cluster and origin is not None and hello.generation == origin.generation:
             self._call_back(profile, turn)  # only a response can tell that the sender's cluster refuses the recovery
@@ -490,7 +490,7 @@ class Handshake:
         for host in hosts_of(profile):
             self.on_address_found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
 
-    def _heard_outsider(self, hello: Hello, theirs: str, turn: Turn) -> None:
+    def _on_outsider_request(self, hello: Hello, theirs: str, turn: Turn) -> None:
         """Handle the join request of a new agent, of another cluster (`theirs`), or of a former member."""
         if not theirs:
             self._forward_admit(
@@ -539,7 +539,7 @@ class Handshake:
                 self._admission.on_join_response(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
                 self._handle_wait(wait, turn)
                 if wait.why == BEING_ADMITTED and not self._known.cluster:
-                    self._admission.being_admitted(event.host, event.port, turn.now.boot_us)
+                    self._admission.on_being_admitted(event.host, event.port, turn.now.boot_us)
             case Refused() as no:
                 self._on_join_refused(no, turn)
             case _:
@@ -584,9 +584,9 @@ class Handshake:
         elif self._etcd is not None:
             self._etcd.on_join_response(wait, turn.now.boot_us)
         elif wait.cluster or wait.led:
-            self._admission.formation.heard_of_cluster(turn.now.boot_us)
+            self._admission.formation.on_cluster_reported(turn.now.boot_us)
         else:
-            self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
+            self._admission.on_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
 
     def _on_join_refused(self, no: Refused, turn: Turn) -> None:
         cluster = self._known.cluster or self._fencing.cluster
@@ -605,7 +605,7 @@ class Handshake:
         elif no.expired and cluster and not self._hears_leader(turn.now):
             self._merging.on_membership_expired(turn)
         else:
-            self._admission.formation.heard_of_cluster(turn.now.boot_us)
+            self._admission.formation.on_cluster_reported(turn.now.boot_us)
             if self._etcd is not None:
                 self._etcd.on_join_refused(turn.now.boot_us)
             if no.why == REMOVED and not self._hears_leader(turn.now):

@@ -45,7 +45,7 @@ class EtcdJoining:
         """Whether to send join requests to `leader` now. A new leader is contacted immediately."""
         return leader != self._leader or now_boot_us >= self._due_boot_us
 
-    def request(self, leader: str, gates: Iterable[tuple[str, int]], hello: Hello, turn: Turn) -> None:
+    def send_requests(self, leader: str, gates: Iterable[tuple[str, int]], hello: Hello, turn: Turn) -> None:
         """Send a join request to each of the leader's gates, which are listed best first."""
         self._delay_us = min(SECOND_US, 2 * self._delay_us) if leader == self._leader else PROBE_MIN_US
         self._leader, self._due_boot_us = leader, turn.now.boot_us + self._delay_us
@@ -59,7 +59,7 @@ class EtcdJoining:
         A member that does not receive the original's heartbeats may have welcomed this agent meanwhile.
         """
         if self._due_boot_us <= turn.now.boot_us < self._suspected_until_boot_us.get(self._leader, 0):
-            self.request(self._leader, self._gates, hello(), turn)
+            self.send_requests(self._leader, self._gates, hello(), turn)
 
     def on_join_response(self, wait: Wait, now_boot_us: int) -> None:
         """Note whether a response comes from a cluster on the embedded log. A worker's response does not tell."""

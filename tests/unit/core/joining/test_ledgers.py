@@ -22,7 +22,7 @@ def test_an_agent_suspected_of_being_a_clone_repeats_its_join_request_to_the_lea
         joining.repeat_if_suspected(lambda: hello, turn)
         return turn.close(0)[1]
 
-    joining.request("leader", [("host", 1)], hello, Turn(Instant(0, 0)))
+    joining.send_requests("leader", [("host", 1)], hello, Turn(Instant(0, 0)))
     assert repeated(1) == []
     joining.note_suspicion(Wait(leader, "cluster", SUSPECTED), SECOND_US)
     assert repeated(2) == [SendJoinRequest("host", 1, hello)]
