@@ -419,7 +419,7 @@ MUTATIONS = (
     Mutation(
         "who says that a member goes has marked it",
         Proposals,
-        "_remove_member",
+        "_removal_entry",
         "replace(member, leaving=True)",
         "member",
         partial(races.test_a_confirmed_write_survives_an_immediate_crash_of_the_leader, "member"),
@@ -855,7 +855,7 @@ MUTATIONS = (
     Mutation(
         "a cold start waits for those that still start",
         leader.LeaderTerm,
-        "_list_candidates",
+        "_publish_candidates",
         "self._cold = early and bool(unheard)",
         "self._cold = False",
         partial(
@@ -986,7 +986,7 @@ MUTATIONS = (
     Mutation(
         "repetitions begin anew for who is back",
         dispatch.Dispatch,
-        "heard_again",
+        "on_member_returned",
         "if pending.node_id == node_id",
         "if False",
         absent_agents.test_a_reconnected_agent_gets_its_orders_at_once,

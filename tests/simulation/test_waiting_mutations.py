@@ -130,7 +130,7 @@ MUTATIONS = (
     Mutation(
         "the needed machines are looked at again after the check",
         Obstacles,
-        "_needed_machines",
+        "_wait_for_needed",
         "if not job.needs:",
         "if not job.needs or run.passed_us:",
         the_needed_machine_goes_offline_during_a_long_check,

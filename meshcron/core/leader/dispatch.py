@@ -212,7 +212,7 @@ class Dispatch:
         for topic, some in sorted(published.items()):
             self._publish_orders(topic, some, turn)
 
-    def stopping(self, executions: list[Execution], turn: Turn) -> None:
+    def stop_executions(self, executions: list[Execution], turn: Turn) -> None:
         """Ask the agents to cancel or kill executions, in batches, and stop resending the requests to run them."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
@@ -389,7 +389,7 @@ class Dispatch:
                 decided.append(ResultItem(execution_id=item.execution_id, kind="skipped", reason=AGENT_WAS_AWAY))
         return decided
 
-    def results_applied(self, entry: entries.Results, turn: Turn) -> None:
+    def on_results_applied(self, entry: entries.Results, turn: Turn) -> None:
         """Tell an agent that its results are committed, so that it can stop resending them.
 
         The log has them, so this does not wait for their rows. A replica can then store both in one commit.
@@ -402,7 +402,7 @@ class Dispatch:
 
     def sweep_lost(self, turn: Turn) -> list[ResultItem]:
         """Return the results of the executions that the leader gives up, and repeat the orders that are overdue."""
-        self._unsent += self._losses.to_repeat(
+        self._unsent += self._losses.take_due_repeats(
             turn.now, lambda execution: (execution.id, bool(execution.stop)) not in self._pending
         )
         return self._losses.lost(turn.now)[:ORDERS_PER_MESSAGE]
@@ -430,7 +430,7 @@ class Dispatch:
         pending = self._pending.get((execution_id, stop))
         return pending is not None and pending.due_boot_us == due_boot_us
 
-    def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
+    def on_member_returned(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
         """Resend the unacknowledged requests of an agent that is back online, without waiting for their backoff.
 
         If the agent has `restarted`, also resend the run requests that it accepted but has not started. It would not

@@ -206,7 +206,7 @@ class LeaderTerm:
             if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
                 self._calls.stepping = self._clock_watch.watch(turn)
             self._member_changes.watch(turn)
-            self._choose_learners()
+            self._update_learners()
             self._member_changes.expire(self._reported, turn)
             self._member_tags.watch(self._reported, turn)
             self._reboots.watch(self._intents.candidates, turn)
@@ -237,9 +237,9 @@ class LeaderTerm:
         """Rebuild the list of members that may be selected for runs, with their last reported tags."""
         members = self._state.members
         self._candidates = {number: self._candidate(member) for number, member in members.items() if not member.leaving}
-        self._list_candidates(turn)
+        self._publish_candidates(turn)
 
-    def _list_candidates(self, turn: Turn) -> None:
+    def _publish_candidates(self, turn: Turn) -> None:
         heard = [pair for pair in self._candidates.values() if pair[0].is_heard]
         unheard = [pair for pair in self._candidates.values() if not pair[0].is_heard]
         early = turn.now.boot_us < max(self._ring.listening_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US)
@@ -286,14 +286,14 @@ class LeaderTerm:
         tags, facts = (known.tags, known.facts) if known else ({}, {})
         return Candidate(member.number, tags, facts, failed=True, node_id=member.node_id, is_heard=False)
 
-    def candidate_changed(self, turn: Turn) -> None:
+    def on_candidate_changed(self, turn: Turn) -> None:
         """Rebuild the candidates at once, because this agent's tags have changed or a member is shutting down."""
         if self.ready:
             self._update_candidates(turn)
 
     # Periodic checks
 
-    def _choose_learners(self) -> None:
+    def _update_learners(self) -> None:
         """In a small cluster, every member that may vote is a replica already."""
         self.preferred_learners = self._member_changes.preferred_learners() if self._known.is_large else frozenset()
 
@@ -315,7 +315,7 @@ class LeaderTerm:
                 self._ledger.propose(entry, turn)
 
     def _watch_standalone(self, turn: Turn) -> None:
-        self.holders.compare_all(turn)
+        self.holders.sync_all(turn)
         if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
             for entry in self._standalone_watch.decide(turn.now, self._overdue.working_us(turn.now)):
                 self._ledger.propose(entry, turn)
@@ -333,7 +333,7 @@ class LeaderTerm:
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:
             self.name_conflicts.on_join_request(message.profile, turn)
-            self.upgrades.admitting(message.profile)
+            self.upgrades.note_joining(message.profile)
             self._member_changes.admit(message, turn)
 
     def release_name(self, node_id: str) -> None:
@@ -346,9 +346,9 @@ class LeaderTerm:
         results = self._dispatch.on_run_ack(sender, message, turn)
         self._reports.conclude(bounded(item, self._state.protocol) for item in results)
 
-    def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
+    def on_member_returned(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
         """Resend outstanding run and stop requests to a member that is back online or has restarted."""
-        self._dispatch.heard_again(node_id, turn, restarted=restarted)
+        self._dispatch.on_member_returned(node_id, turn, restarted=restarted)
         self._dispatch.ask_about_lost(node_id, turn)
         if node_id in self._state.asleep:  # its results follow at once, and the runs behind them must find it online
             self._ring.adopt_failed(self._ring.failed - {node_id}, turn.now.boot_us)
@@ -358,7 +358,7 @@ class LeaderTerm:
         if restarted and member is not None and not member.leaving:
             # Only this member is updated: after a cold start, every member's first heartbeat arrives here.
             _, candidate = self._candidates[member.number] = self._candidate(member)
-            self._list_candidates(turn)
+            self._publish_candidates(turn)
             self._reboots.watch([candidate], turn)
 
     def on_stop_ack(self, sender: str, message: StopAck) -> None:
@@ -367,15 +367,15 @@ class LeaderTerm:
     def on_start_report(self, sender: str, message: StartedReport, turn: Turn) -> None:
         self._reports.on_start_report(sender, message, turn)
 
-    def result(self, sender: str, message: Result) -> None:
+    def on_result(self, sender: str, message: Result) -> None:
         """Queue an agent's execution results for the log. The agent retransmits them until they are acknowledged."""
-        self._reports.result(sender, message)
+        self._reports.on_result(sender, message)
 
     def on_delivery_result(self, message: str, result: SendResult, now: Instant) -> None:
         """Handle the result of an attempt to send a notification."""
         self._notifier.on_delivery_result(message, result, now)
 
-    def containers_listed(self, node_id: str, listing: MachineContainers, now: Instant) -> None:
+    def on_container_listing(self, node_id: str, listing: MachineContainers, now: Instant) -> None:
         self._scheduler.waiting.containers.on_container_listing(node_id, listing, self._clock.cluster_us(now))
 
     def decide(self, turn: Turn) -> None:
@@ -387,7 +387,7 @@ class LeaderTerm:
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
         if self.holders.is_changed or self.holders.unchecked:
-            self.holders.compare_all(turn)
+            self.holders.sync_all(turn)
         self._calls.retry(turn)
         self._reports.flush(turn)
         self._notifier.decide(turn)
@@ -419,12 +419,12 @@ class LeaderTerm:
     def on_entry_applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         entry = committed.entry
         if isinstance(entry, entries.MemberTags | entries.MemberPut | entries.MemberRemove | entries.ProtocolVersion):
-            self._losses.members_changed()
+            self._losses.on_members_changed()
         self._dispatch.on_executions_closed(applied.closed + applied.moved)
         self._dispatch.on_executions_opened(applied.opened, turn)
         self._idle.on_executions_closed(applied.closed, turn.now)
         if applied.stopping:
-            self._dispatch.stopping(applied.stopping, turn)
+            self._dispatch.stop_executions(applied.stopping, turn)
         self._suspensions.on_entry_applied(entry, applied)
         self._scheduler.on_jobs_touched(applied.touched | self._about.pop(committed.index, set()))
         self._scheduler.waiting.on_entry_applied(entry, rows)
@@ -437,11 +437,11 @@ class LeaderTerm:
             case entries.Intents():
                 self._intents.remove_proposed_load(entry.items)
             case entries.Results():
-                self._dispatch.results_applied(entry, turn)
+                self._dispatch.on_results_applied(entry, turn)
             case entries.ClockStep():
                 self._calls.stepping = False
                 self._clock.step(turn.now, entry.to_offset_us)
-                self._scheduler.clock_jumped(turn.now)
+                self._scheduler.on_clock_jump(turn.now)
             case entries.MachineStates(clocks=()):
                 self._machine_watch.on_entry_applied()
             case entries.MachinesWake():
@@ -453,7 +453,7 @@ class LeaderTerm:
                 self._member_tags.on_entry_applied()
             case entries.MemberPut() | entries.MemberRemove() | entries.TagsAssigned():
                 self._update_candidates(turn)
-                self._choose_learners()
+                self._update_learners()
             case _:
                 pass
         self._member_changes.on_entry_applied(entry, applied, turn)

@@ -70,7 +70,7 @@ class Leadership:
         """The cluster's protocol version, as known to this agent."""
         return max(self._state.protocol, self._protocol_hint)
 
-    def claims_leadership(self, node_id: str, protocol: int) -> None:
+    def on_leadership_claim(self, node_id: str, protocol: int) -> None:
         """Record the leader and protocol version announced in the heartbeat of a member that is eligible to lead."""
         self._leader_hint = node_id
         self._protocol_hint = max(self._protocol_hint, protocol)

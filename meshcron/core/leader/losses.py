@@ -90,12 +90,12 @@ class Losses:
             self._sleepers = policy.sleepers(self._state)
         return execution.node_id in self._sleepers and policy.may_sleep(self._state, execution)
 
-    def members_changed(self) -> None:
+    def on_members_changed(self) -> None:
         self._sleepers = None
 
     # Checks once a second
 
-    def to_repeat(self, now: Instant, is_acknowledged: Callable[[Execution], bool]) -> list[str]:
+    def take_due_repeats(self, now: Instant, is_acknowledged: Callable[[Execution], bool]) -> list[str]:
         """Return the ids of the overdue executions whose order is to be sent again, even if it was acknowledged.
 
         That keeps the order valid while the execution waits for a slot. An agent that has no record of the execution

@@ -123,12 +123,12 @@ class Notifier:
             self._ledger.propose(entries.NoticeOutcome(now_us + GIVE_UP_US, tuple(some)), turn)
         if self._due_cluster_us is None or now_us < self._due_cluster_us:
             return
-        due = self._look(now_us)
+        due = self._plan_deliveries(now_us)
         if due:
             self._in_flight.update(dict.fromkeys(due, turn.now.boot_us))
             self._ledger.propose(entries.NoticeTry(now_us, tuple(due)), turn)
 
-    def _look(self, now_us: int) -> list[Address]:
+    def _plan_deliveries(self, now_us: int) -> list[Address]:
         """Return the addresses that are due for a delivery attempt, and compute when the next one is due."""
         self._due_cluster_us = None
         tries = Counter(name for name, _ in self._in_flight)
@@ -139,7 +139,7 @@ class Notifier:
                 continue
             alone = is_unbatched(receiver)
             # A template has one `{status}` for a whole message, so a recovery must not wait for a failure to join it.
-            at_us = queue.due_us(alone=alone) if alone or receiver.template else self._batch_due_us(queue, now_us)
+            at_us = queue.due_us(alone=alone) if alone or receiver.template else self._plan_batch(queue, now_us)
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
@@ -154,7 +154,7 @@ class Notifier:
                 self._due_cluster_us = min(at_us, self._due_cluster_us or at_us)
         return due
 
-    def _batch_due_us(self, queue: Queue, now_us: int) -> int | None:
+    def _plan_batch(self, queue: Queue, now_us: int) -> int | None:
         """Return when a queue's next message is due, if the recoveries at its front are held."""
         head = queue.head
         if self._released.get(head.address) == head.calm_us - BATCH_US:
@@ -231,7 +231,7 @@ class Notifier:
                 self._due_cluster_us = 0
         if not self._state.receivers or not self._ledger.can_propose(turn.now.boot_us):
             return
-        self._summaries(turn)
+        self._propose_summaries(turn)
         self._overdue = {reported for reported in self._overdue if reported[1] in self._state.run_open}
         now_us = self._clock.cluster_us(turn.now)
         if not self._to_check:
@@ -240,7 +240,7 @@ class Notifier:
         still_open = (self._state.open[id_] for id_ in some if id_ in self._state.open)
         awake_us = self._awake_us(turn.now) if some else {}
         items = (
-            self._overdue_item(execution, now_us, awake_us.get(execution.node_id, INDEFINITE_US))
+            self._report_if_overdue(execution, now_us, awake_us.get(execution.node_id, INDEFINITE_US))
             for execution in still_open
             if not execution.is_backfill
         )
@@ -255,7 +255,7 @@ class Notifier:
             for node_id in policy.sleepers(self._state)
         }
 
-    def _overdue_item(self, execution: Execution, now_us: int, awake_us: int) -> OverdueItem | None:
+    def _report_if_overdue(self, execution: Execution, now_us: int, awake_us: int) -> OverdueItem | None:
         """Return a report if an open execution is late to start or running unusually long. Each run is reported
         once."""
         job = self._state.jobs.get(execution.uid)
@@ -286,7 +286,7 @@ class Notifier:
         self._overdue.add(about)
         return OverdueItem(execution.id, event, why)
 
-    def _summaries(self, turn: Turn) -> None:
+    def _propose_summaries(self, turn: Turn) -> None:
         """Propose the daily summaries that are due."""
         wall_us = self._clock.wall_us(turn.now)
         for name, receiver in self._state.receivers.items():

@@ -20,9 +20,9 @@ from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.open_times import check_not_open
-from meshcron.core.leader.placement.overlap import apply_policy, may_run, queue_entries
+from meshcron.core.leader.placement.overlap import may_run, queue_entries, run_decision
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
-from meshcron.core.leader.scheduling.repairs import put_without_schedule, settle_suspended
+from meshcron.core.leader.scheduling.repairs import entries_without_schedule, settle_suspended
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
@@ -110,16 +110,16 @@ class Proposals:
     def _entries_for(self, command: commands.Command, now: Instant, call: str) -> list[Entry]:  # noqa: C901, PLR0912
         match command:
             case commands.PutJob():
-                return self._put_job(command, now, call)
+                return self._put_entries(command, now, call)
             case commands.DeleteJob():
                 state = self._job(command.name, command.if_revision)
                 return [entries.JobDelete(state.uid, state.revision, call)]
             case commands.RenameJob():
-                return [self._rename_job(command, call)]
+                return [self._rename_entry(command, call)]
             case commands.RunJob():
                 return self._run_job(command, now, call)
             case commands.StopRun():
-                return [self._stop_run(command, call)]
+                return [self._stop_entry(command, call)]
             case commands.SetPingUrl():
                 return [entries.PingUrlSet(self._monitor(command.name).uid, command.sha256, self._clock.wall_us(now))]
             case commands.RecordPing():
@@ -139,7 +139,7 @@ class Proposals:
             case commands.UseInvitation():
                 return [entries.InvitationUse(command.id, command.use, call)]
             case commands.RemoveMember():
-                return [self._remove_member(command.name)]
+                return [self._removal_entry(command.name)]
             case commands.AssignTags():
                 return [entries.TagsAssigned(self._member(command.name).node_id, command.changes)]
             case commands.WakeMember():
@@ -194,7 +194,7 @@ class Proposals:
             raise NotFound("member", name)
         return member
 
-    def _remove_member(self, name: str) -> entries.MemberPut:
+    def _removal_entry(self, name: str) -> entries.MemberPut:
         """Build the entry that marks a member as leaving, which is the first step of its removal
         (member_changes.py)."""
         member = self._member(name)
@@ -204,7 +204,7 @@ class Proposals:
 
     # Jobs
 
-    def _put_job(self, command: commands.PutJob, now: Instant, call: str) -> list[Entry]:
+    def _put_entries(self, command: commands.PutJob, now: Instant, call: str) -> list[Entry]:
         """Return the entries that create or replace a job: those that must precede it, then the JobPut."""
         job, wall_us = command.job, self._clock.wall_us(now)
         old = self._state.named(job.name)
@@ -220,7 +220,7 @@ class Proposals:
         if old is None or old.job.notify != job.notify:
             self._check_receivers(job)
         if old and is_saved_without_schedule(old.job, job):
-            return put_without_schedule(self._state, self._scheduler.rules, old, job, wall_us, call)
+            return entries_without_schedule(self._state, self._scheduler.rules, old, job, wall_us, call)
         schedule = grammar.parse(
             job.schedule,
             timezone=job.timezone,
@@ -313,7 +313,7 @@ class Proposals:
         last_us = job_schedule(job, created_us).latest_before(wall_us, first_us - 1)
         return without_jitter_us(job, created_us, last_us) if last_us else 0
 
-    def _rename_job(self, command: commands.RenameJob, call: str) -> entries.JobRename:
+    def _rename_entry(self, command: commands.RenameJob, call: str) -> entries.JobRename:
         state = self._job(command.name, command.if_revision)
         if not state.job.listed:
             raise Conflict("name", f"{command.name!r} is a one-off command, not a job", "add a job instead")
@@ -396,7 +396,7 @@ class Proposals:
         if state.job.concurrency == "forbid" and not may_wait and not may_run(self._state, state):
             why = f"{command.name!r} is still running and forbids a second run"
             raise Conflict("concurrency", why, "wait, kill it, or choose another concurrency")
-        verdict = apply_policy(self._state, state, is_past=may_wait or is_backfill)
+        verdict = run_decision(self._state, state, is_past=may_wait or is_backfill)
         if verdict.what == "run":
             return [replace(self._manual(state, command, now, call, node_ids), backfill=is_backfill)]
         if verdict.what == "skip":
@@ -446,7 +446,7 @@ class Proposals:
         )
         return self._intents.entry(now, [intent], call, named=bool(node_ids))
 
-    def _stop_run(self, command: commands.StopRun, call: str) -> entries.StopEntry:
+    def _stop_entry(self, command: commands.StopRun, call: str) -> entries.StopEntry:
         """Build the entry that stops a run, or one of its executions. Raises UnknownExecution if there is nothing to
         stop.
 

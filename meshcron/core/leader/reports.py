@@ -101,14 +101,14 @@ class Reports:
         execution = self._state.open.get(execution_id)
         return execution is not None and execution.status is Status.RUNNING
 
-    def result(self, sender: str, message: Result) -> None:
+    def on_result(self, sender: str, message: Result) -> None:
         """Buffer an agent's results. A machine whose return is not recorded yet has to resend them: they would let
         runs start for which it still counts as offline."""
         if sender in self._state.asleep:
             return
         theirs = (item for item in message.items if may_report(self._state, sender, self._node_id, item))
         ahead_us = self._ahead_us(sender)
-        self._take(sender, (correct_skew(bounded(item, self._state.protocol), ahead_us) for item in theirs))
+        self._take(sender, (without_skew(bounded(item, self._state.protocol), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
         """Propose the buffered reports that are due, unless the log is being written to disk.
@@ -164,7 +164,7 @@ def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:
     return sender == own or owner(state, item.execution_id) in {"", sender}
 
 
-def correct_skew(item: ResultItem, ahead_us: int) -> ResultItem:
+def without_skew(item: ResultItem, ahead_us: int) -> ResultItem:
     """Correct the timestamps of a result for the clock skew of its agent."""
     if not ahead_us:
         return item

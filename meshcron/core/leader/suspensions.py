@@ -84,7 +84,7 @@ class Suspensions:
                 found.append(self._entry(suspect.uid, fault, now))
         return found
 
-    def _read_zones(self) -> None:
+    def _suspend_unknown_zones(self) -> None:
         """Suspend the jobs whose time zone this leader lacks. A nightly job would look healthy until it is due."""
         if self._state.protocol >= Change.SUSPENSIONS:
             self.has_read_zones = True
@@ -143,42 +143,42 @@ class Suspensions:
         self._retry_boot_us.pop(uid, None)
         self._marked_overdue.discard(uid)
         self._scheduler.on_jobs_touched({uid})
-        self._overdue.check_again(uid)
+        self._overdue.requeue(uid)
 
     # The check of every second
 
     def watch(self, turn: Turn) -> None:
         """Try the jobs again whose delay is over, and keep the stored records in step with the faults."""
         if not self.has_read_zones:
-            self._read_zones()
+            self._suspend_unknown_zones()
         for uid, fault in list(self._guard.faults.items()):
             job = self._state.jobs.get(uid)
             is_due = turn.now.boot_us >= self._retry_boot_us.get(uid, INDEFINITE_US)
             if job is None or job.revision != fault.revision or is_due:
                 self._retry(uid)
-        for entry in list(islice(self._due_entries(turn.now), ENTRIES_PER_CHECK)):
+        for entry in list(islice(self._take_due_entries(turn.now), ENTRIES_PER_CHECK)):
             self._ledger.propose(entry, turn)
 
-    def _due_entries(self, now: Instant) -> Iterator[Entry]:
+    def _take_due_entries(self, now: Instant) -> Iterator[Entry]:
         """An entry that is proposed again before it is applied has no effect."""
         state = self._state
         for uid, fault in self._guard.faults.items():
             yield from self._record(state.jobs[uid], fault, now)
-            yield from self._drop_old_arrivals(uid)
+            yield from self._entries_for_old_arrivals(uid)
         self._trials = {uid: trial for uid, trial in self._trials.items() if uid in state.health.suspensions}
         for uid, suspension in state.health.suspensions.items():
             job = state.jobs.get(uid)  # a salvaged database may have lost it
-            if job and uid not in self._guard.faults and self._is_resolved(job, suspension, now):
+            if job and uid not in self._guard.faults and self._advance_trial(job, suspension, now):
                 has_succeeded = uid in self._trials and job.success_count > self._trials[uid].success_count
                 yield entries.JobResumed(self._clock.cluster_us(now), uid, suspension.index, has_succeeded)
 
-    def _drop_old_arrivals(self, uid: int) -> Iterator[Entry]:
+    def _entries_for_old_arrivals(self, uid: int) -> Iterator[Entry]:
         """Nobody pairs the runs of a suspended job's parents, and their row must fit into a message."""
         join = self._state.joins.get(uid)
         for arrival in (join.arrivals or ())[:-RUNS_PER_PARENT_MAX] if join else ():
             yield entries.Paired(uid, arrival.run.run_id, added=(), dropped=(), due_wall_us=0, logical_time="")
 
-    def _is_resolved(self, job: JobState, suspension: Suspension, now: Instant) -> bool:
+    def _advance_trial(self, job: JobState, suspension: Suspension, now: Instant) -> bool:
         """Whether a job that this leader has no fault for has shown that its error is gone."""
         if suspension.kind == "disabled":
             return False  # only an edit enables it

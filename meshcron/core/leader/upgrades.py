@@ -65,7 +65,7 @@ class Upgrades:
             raise versions.too_old_error(too_old)
         return [entries.ProtocolVersion(needed), *wanted]
 
-    def admitting(self, profile: Profile) -> None:
+    def note_joining(self, profile: Profile) -> None:
         """Note the version in a request to join. It counts until the new member's first heartbeat.
 
         Agents that join together are admitted one at a time, so a request is kept although its agent is no member yet.

@@ -56,7 +56,7 @@ def may_arm(state: State, job: JobState) -> bool:
     return may_run(state, job) and not is_contended(state, job.job)
 
 
-def apply_policy(state: State, job: JobState, *, is_past: bool = False) -> RunDecision:
+def run_decision(state: State, job: JobState, *, is_past: bool = False) -> RunDecision:
     """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock.
 
     A run for a past time replaces nothing. It is not the overlap that a user has chosen to skip, so a skip is missed.

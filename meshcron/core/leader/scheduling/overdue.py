@@ -80,7 +80,7 @@ class OverdueWatch:
         self._checked = now
         self._changed = set(self._state.jobs)
 
-    def check_again(self, uid: int) -> None:
+    def requeue(self, uid: int) -> None:
         """Queue a job that has left the queue while it was suspended."""
         self._changed.add(uid)
 
@@ -151,13 +151,13 @@ class OverdueWatch:
             if self._queued.get(uid) == at_us:
                 del self._queued[uid]
                 if job := self._watched(uid):
-                    found += self._guard.attempt(self._first_findings, job, now, ITEMS_MAX - len(found)) or ()
+                    found += self._guard.attempt(self._take_findings, job, now, ITEMS_MAX - len(found)) or ()
             if len(found) == ITEMS_MAX:
                 self._changed.add(uid)
                 break
         return found
 
-    def _first_findings(self, job: JobState, now: Instant, count: int) -> list[Finding]:
+    def _take_findings(self, job: JobState, now: Instant, count: int) -> list[Finding]:
         return list(islice(self._check(job, now), count))
 
     def _watched(self, uid: int) -> JobState | None:

@@ -27,11 +27,11 @@ def settle_suspended(state: State, rules: DueTicks, job: JobState, wall_us: int)
     is_started_elsewhere = job.job.is_monitor or job.uid in state.holders.by_job
     if is_started_elsewhere or not job.cursor_wall_us < job.next_wall_us <= wall_us:
         return [], job
-    skip = _skip_due_ticks(state, rules, job, wall_us)
+    skip = _due_ticks_record(state, rules, job, wall_us)
     return [skip], replace(job, cursor_wall_us=skip.to_wall_us)
 
 
-def put_without_schedule(
+def entries_without_schedule(
     state: State, rules: DueTicks, old: JobState, job: Job, wall_us: int, call: str
 ) -> list[Entry]:
     """Return the entries that disable, pause or acknowledge a job whose time zone the leader cannot read.
@@ -58,7 +58,7 @@ def _needs_reseat(state: State, job: JobState, wall_us: int) -> bool:
     return job.epoch != state.epoch and job.cursor_wall_us > wall_us
 
 
-def _skip_due_ticks(state: State, rules: DueTicks, job: JobState, wall_us: int) -> Skip:
+def _due_ticks_record(state: State, rules: DueTicks, job: JobState, wall_us: int) -> Skip:
     """Return the record of the due ticks. If the schedule is what fails, only the first of them is known."""
     tick = job.next_wall_us
     with suppress(Exception):  # the error that has suspended the job, which is already logged and reported

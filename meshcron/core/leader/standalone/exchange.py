@@ -67,7 +67,7 @@ class Exchange:
 
     # Definitions
 
-    def compare_all(self, turn: Turn) -> None:
+    def sync_all(self, turn: Turn) -> None:
         """Send its list to each machine that is online and not up to date. Call it again while some are `unchecked`."""
         if self.is_changed or not self.unchecked:
             self.unchecked |= dict.fromkeys(self._state.members, self.is_changed)
@@ -77,15 +77,15 @@ class Exchange:
             member, at_once = self._state.members.get(number), self.unchecked.pop(number)
             if member and self._shared.known.is_heard(member.node_id, turn.now):
                 left -= len(self._state.holders.by_member.get(number, ()))
-                self._compare(member, turn, at_once=at_once)
+                self._sync(member, turn, at_once=at_once)
 
     def on_heartbeat(self, node_id: str, turn: Turn) -> None:
         """Check the digest in a heartbeat that has just arrived."""
         known = self._shared.known.member(node_id)
         if known and (member := self._state.members.get(known.number)):
-            self._compare(member, turn, at_once=False)
+            self._sync(member, turn, at_once=False)
 
-    def _compare(self, member: Member, turn: Turn, *, at_once: bool) -> None:
+    def _sync(self, member: Member, turn: Turn, *, at_once: bool) -> None:
         is_due = at_once or turn.now.boot_us >= self._sent_boot_us.get(member.number, 0) + REPEAT_US
         digest = self._shared.reported_digest(member) if is_due else None
         if digest is not None and digest != self._definitions.digest_on(member.number):
@@ -127,7 +127,7 @@ class Exchange:
 
     # Reports
 
-    def reports(self, sender: str, message: LocalReports, turn: Turn) -> None:
+    def on_reports(self, sender: str, message: LocalReports, turn: Turn) -> None:
         """Propose a machine's new reports. They are untrusted, like all results. The machine repeats what is lost."""
         member = self._state.member_of(sender)
         if member is None:

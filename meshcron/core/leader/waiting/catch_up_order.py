@@ -176,7 +176,7 @@ class CatchUpOrder:
     def _place_of(self, run: WaitingRun) -> LineEntry | None:
         return self._places.get(run.subject_id) if run.has_machine and run.catches_up else None
 
-    def away(self, run: WaitingRun) -> None:
+    def mark_offline(self, run: WaitingRun) -> None:
         """Note that the machine of a run is offline."""
         if place := self._place_of(run):
             place.stage, place.held_us, place.ready_us = "queued", 0, 0
@@ -215,11 +215,11 @@ class CatchUpOrder:
         line = self._lines[node_id]
         ready = (line_entry for line_entry in line if line_entry.stage == "queued" and line_entry.ready_us)
         if first := next(ready, None):
-            self._look_at(first)
+            self._request_review(first)
         else:
             self._congested.remove(node_id)
 
-    def _look_at(self, place: LineEntry) -> None:
+    def _request_review(self, place: LineEntry) -> None:
         for id_ in place.ids:
             self._reviews.add(execution_key(id_), 0)
 
@@ -238,7 +238,7 @@ class CatchUpOrder:
     def _earlier(self, run: WaitingRun) -> Iterator[LineEntry]:
         return takewhile(lambda place: place.rank[0] < run.scheduled_wall_us, self._lines[run.node_id])
 
-    def hold_until_us(self, run: WaitingRun) -> int:
+    def hold_for_earlier(self, run: WaitingRun) -> int:
         """Return the time until which a queued run waits for the earlier ones, unless they finish first."""
         until_us = 0
         for place in self._earlier(run):
@@ -262,7 +262,7 @@ class CatchUpOrder:
         held = [place for place in self._earlier(run) if _may_be_free(place, own)]
         for place in held:
             place.is_called = True
-            self._look_at(place)
+            self._request_review(place)
         return bool(held)
 
     def may_check_now(self, run: WaitingRun) -> bool:

@@ -28,7 +28,7 @@ class LockQueue:
         self._kept: dict[str, str] = {}
         """The ids of the runs that keep their reservation until they are looked at again, by key."""
 
-    def freed(self, undecided: Container[int]) -> list[str]:
+    def take_freed(self, undecided: Container[int]) -> list[str]:
         """Remove the runs whose lock has become free from the queue, and return their keys.
 
         `undecided` holds the uids of the jobs with a log entry that is proposed but not applied yet. Locks reserved for

@@ -73,12 +73,12 @@ class Machines:
         member = self._state.members.get(candidate.number) if candidate else self._state.member_of(run.node_id)
         return member.name if member else ""
 
-    def choose(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
+    def choose_or_watch(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
         """Return an online machine for a waiting execution, or None if there is none.
 
         If any machine will do, one that is offline, is drained or has failed the check gives way to another.
         """
-        if searched := self.searched(state, run):
+        if searched := self.watch_searched(state, run):
             return self.containers.holder(state.job.container, searched)
         closed = set() if state.job.reboots else drained(self._state, state, self._state.clock.cluster_us)
         if (run.tried or run.node_id in closed) and is_unbound(state, run) and not run.draining_us:
@@ -97,7 +97,7 @@ class Machines:
             default=None,
         )
 
-    def searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
+    def watch_searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
         """Return the online machines on which to look for the job's container, if it has one."""
         if not state.job.container:
             return []

@@ -121,11 +121,11 @@ class Obstacles:
         """Return the cluster time at which a run reaches the `start_deadline` of its job."""
         return self.due_us(run) + run.excused_at(self._now_us) + job.start_deadline_us
 
-    def locked_out_us(self, retry: WaitingRun) -> int:
+    def track_lockout(self, retry: WaitingRun) -> int:
         """Return since when a retry has waited for the lock that it released in a pause. A new leader starts again."""
         return self._locked_out_us.setdefault(retry.key, self._now_us)
 
-    def first(
+    def review(
         self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, is_next: bool
     ) -> Obstacle | None:
         """Return the first thing that keeps a run from starting. If there is none, its lock is reserved.
@@ -135,52 +135,54 @@ class Obstacles:
         if self._state.paused and run.trigger != "manual":
             self._locked_out_us.pop(run.key, None)
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
-        if run.has_machine and (missing := self._container(state, run, machine)):
+        if run.has_machine and (missing := self._wait_for_container(state, run, machine)):
             is_awaited = run.trigger == "catch_up" and not self.quiet_time(state, run, machine, now)
             self.order.hold(run, self._now_us, is_awaited=is_awaited)
             return missing
         if machine is not None:
-            return self._first_on_machine(state, run, machine, now, is_next=is_next)
+            return self._review_on_machine(state, run, machine, now, is_next=is_next)
         if run.has_machine:
-            return self._first_while_offline(state, run)
-        return self._first_before_placement(state, run, now)
+            return self._review_while_offline(state, run)
+        return self._review_before_placement(state, run, now)
 
-    def _first_before_placement(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
+    def _review_before_placement(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
         """Return the first obstacle of a run that has no machines yet, such as a queued tick or a retry."""
-        if obstacle := self._quiet(state, run, None, now) or self._overlap(state, run):
+        if obstacle := self._wait_out_quiet(state, run, None, now) or self._wait_for_previous(state, run):
             return obstacle
         if self.only_catches_up(state, run, now):
             return None
-        return self._lock(state, run)
+        return self._reserve_lock(state, run)
 
-    def _first_while_offline(self, state: JobState, run: WaitingRun) -> Obstacle:
+    def _review_while_offline(self, state: JobState, run: WaitingRun) -> Obstacle:
         """Return the obstacle of an execution whose machine is offline: a drain, or else the absence itself."""
-        self.order.away(run)
+        self.order.mark_offline(run)
         if not run.awaits_agent and (drain := self._drain(state, run, run.node_id)):
             return drain
-        return self._absence(state.job, run)
+        return self._wait_for_machine(state.job, run)
 
-    def _first_on_machine(
+    def _review_on_machine(
         self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant, *, is_next: bool
     ) -> Obstacle | None:
         """Return the first obstacle of an execution whose machine is online."""
         job = state.job
-        if pause := self._quiet(state, run, machine, now) or self._drain(state, run, machine.node_id):
+        if pause := self._wait_out_quiet(state, run, machine, now) or self._drain(state, run, machine.node_id):
             self.order.hold(run, self._now_us, is_awaited=False)
             return pause
         if condition := (
-            self._needed_machines(job, run, now) or self._delay(job, run, machine) or self._startup(job, run, machine)
+            self._wait_for_needed(job, run, now)
+            or self._wait_out_delay(job, run, machine)
+            or self._wait_for_startup(job, run, machine)
         ):
             # The later runs of this machine wait for a catch-up that lacks a condition, but for no other run.
             self.order.hold(run, self._now_us, is_awaited=run.trigger == "catch_up")
             return condition
         # The run is ready, and now competes with other runs.
         return (
-            self._earlier_runs(job, run, machine, now)
-            or self._overlap(state, run)
-            or (None if self._leaves_lock(state, run, now) else self._lock(state, run))
-            or self._rollout_step(state, run, now, is_next=is_next)
-            or self._last_listing(state, run, machine)
+            self._wait_for_earlier(job, run, machine, now)
+            or self._wait_for_previous(state, run)
+            or (None if self._leaves_lock(state, run, now) else self._reserve_lock(state, run))
+            or self._wait_for_rollout(state, run, now, is_next=is_next)
+            or self._wait_for_last_listing(state, run, machine)
         )
 
     def only_catches_up(self, state: JobState, run: WaitingRun, now: Instant) -> bool:
@@ -188,9 +190,9 @@ class Obstacles:
         target_ids = run.node_ids if is_named_run(run.run_id) else []
         return self._intents.only_catches_up(state, now, run.trigger, target_ids)
 
-    def _container(self, state: JobState, run: WaitingRun, holder: Candidate | None) -> Obstacle | None:
+    def _wait_for_container(self, state: JobState, run: WaitingRun, holder: Candidate | None) -> Obstacle | None:
         """Wait while the job's machines have no container with its name, or several."""
-        if not (machines := self.machines.searched(state, run)):
+        if not (machines := self.machines.watch_searched(state, run)):
             return None
         search, name = self.machines.containers, state.job.container
         is_pending = search.refresh(run, machines, self._now_us, is_missing=holder is None)
@@ -203,7 +205,7 @@ class Obstacles:
         reason = f"{WAITING_FOR_CONTAINER}{name} ({search.why_not(name, machines)})"
         return Obstacle(reason, search.next_refresh_us(machines), is_absence=True)
 
-    def _startup(self, job: Job, run: WaitingRun, holder: Candidate) -> Obstacle | None:
+    def _wait_for_startup(self, job: Job, run: WaitingRun, holder: Candidate) -> Obstacle | None:
         """Wait for the first result of the container's health check, unless the job's own check has just passed."""
         search, now_us = self.machines.containers, self._now_us
         if not (why := search.why_not_ready(job.container, holder)) or run.has_passed(holder.node_id, now_us):
@@ -215,15 +217,15 @@ class Obstacles:
             return Obstacle(run.reason, limit_us)
         return Obstacle(f"{WAITING_FOR_CONTAINER}{job.container} ({why})", min(poll_us, limit_us))
 
-    def _last_listing(self, state: JobState, run: WaitingRun, holder: Candidate) -> Obstacle | None:
+    def _wait_for_last_listing(self, state: JobState, run: WaitingRun, holder: Candidate) -> Obstacle | None:
         """Wait until the machine confirms that it still has the container."""
-        machines = self.machines.searched(state, run)
+        machines = self.machines.watch_searched(state, run)
         if not machines or not self.machines.containers.confirm(run, holder, machines, self._now_us):
             return None
         self.locks.keep(run)
         return Obstacle(run.reason)
 
-    def _absence(self, job: Job, run: WaitingRun) -> Obstacle:
+    def _wait_for_machine(self, job: Job, run: WaitingRun) -> Obstacle:
         name = self.machines.name_of(run)
         if job.wake:
             self.machines.watching.add(run.key)
@@ -256,7 +258,9 @@ class Obstacles:
         """Whether a run is a retry that cannot stay on its machine. Tags do not apply to one that a user has named."""
         return run.is_retry and not is_named_run(run.run_id) and self._intents.must_move(state.job, run.node_id)
 
-    def _quiet(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Obstacle | None:
+    def _wait_out_quiet(
+        self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant
+    ) -> Obstacle | None:
         """A retry and a queued run are part of a run that was allowed, so they wait only for a pause."""
         quiet = self.quiet_time(state, run, machine, now)
         if quiet is None or not (quiet.pause or machine):
@@ -270,7 +274,7 @@ class Obstacles:
             return None
         return Obstacle(reason, self._now_us + POLL_US)
 
-    def _earlier_runs(self, job: Job, run: WaitingRun, machine: Candidate, now: Instant) -> Obstacle | None:
+    def _wait_for_earlier(self, job: Job, run: WaitingRun, machine: Candidate, now: Instant) -> Obstacle | None:
         """Keep a late run behind the earlier ones of its machine. One that holds a lock could block them."""
         now_us, order = self._now_us, self.order
         is_late = run.trigger == "catch_up" or (
@@ -279,7 +283,7 @@ class Obstacles:
         is_exempt = machine.node_id != run.node_id or run.draining_us or run.run_id in self._state.locks.runs
         last_us = run.due_cluster_us + run.excused_at(now_us) + turn_limit_us(job.start_deadline_us)
         if is_late and not is_exempt and now_us < last_us and order.queue(run, now_us):
-            if (until_us := min(last_us, order.hold_until_us(run))) > now_us:
+            if (until_us := min(last_us, order.hold_for_earlier(run))) > now_us:
                 is_checking = run.reason.startswith(WAITING_FOR_CHECK) and not order.follows_command(run)
                 return Obstacle(run.reason if is_checking else WAITING_FOR_EARLIER, until_us)
             if self._missed_wall_us(now) < run.scheduled_wall_us or order.call_earlier(run):
@@ -289,7 +293,7 @@ class Obstacles:
         order.begin(run, now_us)
         return None
 
-    def _needed_machines(self, job: Job, run: WaitingRun, now: Instant) -> Obstacle | None:
+    def _wait_for_needed(self, job: Job, run: WaitingRun, now: Instant) -> Obstacle | None:
         if not job.needs:
             return None
         offline = [name for name in job.needs if not self.machines.is_online(name)]
@@ -318,7 +322,7 @@ class Obstacles:
             reason += TO_WAKE_UP
         return Obstacle(reason, self._now_us + WAKE_POLL_US, is_absence=True)
 
-    def _delay(self, job: Job, run: WaitingRun, machine: Candidate) -> Obstacle | None:
+    def _wait_out_delay(self, job: Job, run: WaitingRun, machine: Candidate) -> Obstacle | None:
         """Return the pause after a failed check, or the backoff of a run that its machine keeps declining."""
         is_free = run.tried and (machine.node_id not in run.tried or self.order.may_check_now(run))
         until_us = 0 if is_free else run.not_before_us
@@ -330,7 +334,7 @@ class Obstacles:
         is_checked = job.only_if and not run.reason.startswith(WAITING_FOR_CHECK)
         return Obstacle(WAITING_FOR_CHECK if is_checked else run.reason, until_us)
 
-    def _overlap(self, state: JobState, run: WaitingRun) -> Obstacle | None:
+    def _wait_for_previous(self, state: JobState, run: WaitingRun) -> Obstacle | None:
         if run.has_machine:
             overlaps = policy.overlaps(self._state, state, run)
         elif run.is_retry:
@@ -348,7 +352,7 @@ class Obstacles:
         live = self._state.waiting.get(f"queued|{past.uid}", past)
         return self._state.has_queued("replace", past.uid) or (live is not past and live.reason == WAITING_FOR_PREVIOUS)
 
-    def _lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
+    def _reserve_lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
         if (not run.has_machine and policy.replaces_late(self._state, state.job)) or self.locks.promise(state, run):
             return None
         self.locks.wait(state.job.lock, run.key)
@@ -358,16 +362,16 @@ class Obstacles:
         """Whether a reboot must not reserve a free lock yet. Two would take turns at it, and flood the log."""
         return state.job.lock not in self._state.locks.holders and bool(self.rollouts.obstacle(state, run, now))
 
-    def _rollout_step(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> Obstacle | None:
+    def _wait_for_rollout(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> Obstacle | None:
         if not state.job.is_rollout:
             return None
         reason = run.reason if run.reason == WAITING_FOR_VOTERS or run.draining_us else WAITING_FOR_TURN
-        obstacle = self._next_step(state, run, now) if is_next else Obstacle(reason)
+        obstacle = self._wait_as_next_step(state, run, now) if is_next else Obstacle(reason)
         if obstacle:
             self.rollouts.add(run, self.machines.name_of(run))
         return obstacle
 
-    def _next_step(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
+    def _wait_as_next_step(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
         """Return what the first machine in a rollout's queue waits for: the voters, or the runs that use it."""
         poll_us = self._now_us + POLL_US
         if reason := self.rollouts.obstacle(state, run, now):

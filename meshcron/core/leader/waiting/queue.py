@@ -91,7 +91,7 @@ class WaitingRuns:
         self._is_idle = not (self._state.waiting or undecided or self._obstacles.machines.is_behind)
         found: list[tuple[int, Decision]] = []
         cluster_us = self._obstacles.begin_turn(now)
-        self._requeue(self._obstacles.locks.freed(undecided))
+        self._requeue(self._obstacles.locks.take_freed(undecided))
         moving: set[str] = set()  # two retries of a run must not choose the same machine
         starting: dict[int, str] = {}  # the run of each job without overlap; the catalog would reject its others
         for _ in range(REVIEWS_PER_TURN):
@@ -119,7 +119,7 @@ class WaitingRuns:
     def _start_rollout_steps(self, now: Instant, undecided: Collection[int], found: list[tuple[int, Decision]]) -> None:
         """Start the next machines of each rollout. All runs that are due must have been looked at."""
         rollouts, most = self._obstacles.rollouts, len(found) + REVIEWS_PER_TURN
-        for state in rollouts.jobs(undecided):
+        for state in rollouts.release_and_list_jobs(undecided):
             free = policy.free_rollout_steps(self._state, state)
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
                 decisions = self._decide_run(state, run, now, is_next=True)

@@ -45,7 +45,7 @@ class Rollouts:
         for uid in [uid for uid, queue in self._queues.items() if queue.pop(key, None) and not queue]:
             del self._queues[uid]
 
-    def jobs(self, undecided: Container[int]) -> list[JobState]:
+    def release_and_list_jobs(self, undecided: Container[int]) -> list[JobState]:
         """Return the jobs that have queued executions, and no entry that is not applied yet."""
         if not self._queues and not self._ordered:
             return []

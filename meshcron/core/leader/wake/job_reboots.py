@@ -27,7 +27,7 @@ class JobReboots:
         self._ended_boot_us: dict[int, int] = {}
         """When this leader saw that the reboot of a marked machine had ended, by member number."""
 
-    def due(self, now: Instant) -> Iterator[WakeItem]:
+    def advance(self, now: Instant) -> Iterator[WakeItem]:
         """Yield the changes of the attempts. Call this once a second."""
         in_progress = rebooting(self._state) if self._state.open_reboots and self._state.wakes.machines else ()
         before, self._ended_boot_us = self._ended_boot_us, {}

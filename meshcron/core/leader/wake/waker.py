@@ -66,10 +66,12 @@ class Waker:
             return
         tried = (state.members[number] for number, wake in state.wakes.machines.items() if not wake.is_over)
         online = tuple(sorted(member.number for member in tried if self._woken.is_online(member.node_id, now)))
-        if (items := (*self._reboots.due(now), *self._restored(online, now), *self._due(now))) or online:
+        if (
+            items := (*self._reboots.advance(now), *self._restore_previous(online, now), *self._plan_due_steps(now))
+        ) or online:
             self._proposed_index = self._ledger.propose(entries.MachinesWake(items, online=online), turn)
 
-    def _restored(self, online: Sequence[int], now: Instant) -> Iterator[entries.WakeItem]:
+    def _restore_previous(self, online: Sequence[int], now: Instant) -> Iterator[entries.WakeItem]:
         """Restore the previous attempt for each machine that was only unreachable, and so is still on because of it."""
         for number in online:
             member, wake = self._state.members[number], self._state.wakes.machines[number]
@@ -79,7 +81,7 @@ class Waker:
             if self._woken.has_woken(member, previous, now):
                 yield entries.WakeItem(previous, wake.last_us, ())
 
-    def _due(self, now: Instant) -> tuple[entries.WakeItem, ...]:
+    def _plan_due_steps(self, now: Instant) -> tuple[entries.WakeItem, ...]:
         if not self._state.wakes.jobs or not self._ring.failed:
             return ()
         demands = Demands(self._state, self._clock, self._ring, self._intents, now).find(self._guard)

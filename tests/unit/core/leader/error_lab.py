@@ -13,7 +13,7 @@ from tests.unit.core.lab import Lab
 from tests.unit.core.samples import receiver
 
 SCHEDULE = "core/due_ticks.py:DueTicks.schedule_of"
-WAITING = "core/leader/waiting/obstacles.py:Obstacles.first"
+WAITING = "core/leader/waiting/obstacles.py:Obstacles.review"
 OVERDUE = "core/leader/scheduling/overdue.py:OverdueWatch._earliest"
 DISPATCH = "core/runner/specs.py:spec_of"
 """Functions in the decision about a tick, about a waiting run and about an overdue job, and outside any decision."""

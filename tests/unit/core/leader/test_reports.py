@@ -65,7 +65,7 @@ def test_the_leader_writes_all_results_from_one_agent_in_a_single_log_entry(lab:
     agents = ["a", "b", "c"]
     for number in [*range(100), 0, 1]:
         for sender in agents:
-            reports.result(sender, Result((ResultItem(execution_id=f"{sender}{number}", kind="ended"),)))
+            reports.on_result(sender, Result((ResultItem(execution_id=f"{sender}{number}", kind="ended"),)))
     before = len(agent.ledger.waiting_entries())
     reports.flush(Turn(lab.now()))
     written = [one for one in agent.ledger.waiting_entries()[before:] if isinstance(one, Results)]
