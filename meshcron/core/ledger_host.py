@@ -87,7 +87,7 @@ class AgentHost:
     def check_may_lead(self, now: Instant, *, is_current: bool) -> bool:
         return self._handshake().check_may_lead(now, is_current=is_current)
 
-    def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
+    def on_leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
         self._handshake().on_etcd_reading(cluster, leader, gates, turn)
 
     def on_cluster_recovered(self, generation: int, turn: Turn) -> None:

@@ -113,7 +113,7 @@ class Bench:
         if ledger is None:
             return
         turn = Turn(Instant(self.now_us, self.now_us))
-        ledger.check_lease(turn)
+        ledger.enforce_lease(turn)
         act(turn)
         if ledger.take_election_win(self.now_us) is not None:
             ledger.lead(turn)
@@ -123,7 +123,7 @@ class Bench:
             ledger.take_committed()
         ledger.send(turn, frozenset(self.nodes), 0)
         node.persists, wanted = turn.close(node.persists)
-        ledger.turn_closed(node.persists, self.now_us)
+        ledger.on_turn_closed(node.persists, self.now_us)
         for effect in wanted:
             if isinstance(effect, effects.Persist):
                 node.pending.append((effect.n, effect.rows))

@@ -33,7 +33,7 @@ MUTATIONS = (
     Mutation(
         "a leader steps down when its lease may have expired",
         EtcdLedger,
-        "check_lease",
+        "enforce_lease",
         "if now_us >= writer.lease_until_us:",
         "if False:",
         scenarios.test_a_frozen_leader_steps_down_before_it_does_anything,

@@ -172,7 +172,7 @@ MUTATIONS = (
     Mutation(
         "a vote checks the log",
         Election,
-        "vote",
+        "on_vote",
         "granted = complete and",
         "granted =",
         script("stale_vote_is_refused"),
@@ -190,7 +190,7 @@ MUTATIONS = (
     Mutation(
         "a vote leaves when it is durable",
         Election,
-        "vote",
+        "on_vote",
         "turn.after_writes(Send(sender, reply))",
         "turn.at_once(Send(sender, reply))",
         leader_crashes.test_a_run_succeeds_if_the_leader_dies_while_its_process_runs,
@@ -253,7 +253,7 @@ MUTATIONS = (
     Mutation(
         "a follower acknowledges what is durable",
         Follower,
-        "_answer",
+        "_respond",
         "turn.after_writes(Send(",
         "turn.at_once(Send(",
         leader_crashes.test_a_run_succeeds_if_the_leader_dies_while_its_process_runs,
@@ -262,7 +262,7 @@ MUTATIONS = (
     Mutation(
         "a follower acknowledges again what is durable",
         Follower,
-        "_answer",
+        "_respond",
         "min(match, raft.durable_index) if ok else match",
         "match",
         leadership.test_slow_follower_disks_do_not_cost_the_leader_its_lease,
@@ -819,7 +819,7 @@ MUTATIONS = (
     Mutation(
         "an old append does not undo a voter's yes",
         Election,
-        "pre_vote",
+        "on_pre_vote",
         "turn.now.boot_us + raft.timing.vote_us",
         "0",
         script("an_old_append_during_an_election"),
@@ -837,7 +837,7 @@ MUTATIONS = (
     Mutation(
         "old appends do not cost a term when a link flaps",
         Election,
-        "pre_vote",
+        "on_pre_vote",
         "turn.now.boot_us + raft.timing.vote_us",
         "0",
         flapping.test_13_a_link_that_returns_during_an_election_does_not_disrupt_it,
@@ -887,7 +887,7 @@ MUTATIONS = (
     Mutation(
         "who hears its leader is sticky",
         Election,
-        "vote",
+        "on_vote",
         "message.term > raft.term and not message.hand_over and not self._lost_leader(turn)",
         "False",
         script("deaf_to_higher_terms"),
@@ -896,7 +896,7 @@ MUTATIONS = (
     Mutation(
         "a bully is waited for once",
         Election,
-        "pre_vote_reply",
+        "on_pre_vote_reply",
         "message.standing and not self._has_deferred",
         "message.standing",
         script("mute_bully"),

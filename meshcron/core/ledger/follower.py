@@ -29,7 +29,7 @@ class Follower:
         if len(message.heads) != len(message.payload):
             return False
         if message.term < raft.term:
-            self._answer(sender, message, ok=False, match=0, turn=turn)
+            self._respond(sender, message, ok=False, match=0, turn=turn)
             return False
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
@@ -44,17 +44,17 @@ class Follower:
         if message.prev_index == 0 and not message.heads and raft.log.last_index:
             # A heartbeat during a snapshot transfer. Reporting the commit index tells the leader when the snapshot is
             # installed, and is safe because committed entries are the same everywhere.
-            self._answer(sender, message, ok=True, match=raft.commit_index, turn=turn)
+            self._respond(sender, message, ok=True, match=raft.commit_index, turn=turn)
             return True
         conflict = self._conflict(message)
         if conflict is not None:
-            self._answer(sender, message, ok=False, match=conflict, turn=turn)
+            self._respond(sender, message, ok=False, match=conflict, turn=turn)
             return True
         if not self._take(message, turn):
             return True
         match = message.prev_index + len(message.heads)
         raft.commit_index = max(raft.commit_index, min(message.commit_index, match))
-        self._answer(sender, message, ok=True, match=match, turn=turn)
+        self._respond(sender, message, ok=True, match=match, turn=turn)
         return True
 
     def _conflict(self, message: Append) -> int | None:
@@ -86,7 +86,7 @@ class Follower:
                 return False
         return True
 
-    def _answer(self, to: str, message: Append, *, ok: bool, match: int, turn: Turn) -> None:
+    def _respond(self, to: str, message: Append, *, ok: bool, match: int, turn: Turn) -> None:
         raft = self._raft
         if turn.rows:
             turn.after_writes(Send(to, self._response_to(message, ok=ok, match=match)))

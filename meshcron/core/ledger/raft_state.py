@@ -161,7 +161,7 @@ class RaftState:
 
     # Durability
 
-    def turn_closed(self, n: int, boot_us: int) -> None:
+    def on_turn_closed(self, n: int, boot_us: int) -> None:
         if self.vote_persist == -1:
             self.vote_persist = n
         if self._touched:

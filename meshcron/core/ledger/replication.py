@@ -441,7 +441,7 @@ class Replication:
         text = f"the agent {node_id[:8]} has lost entries that it had acknowledged: check its disk; it will rejoin"
         turn.at_once(Alarm("amnesia", text))
 
-    def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
+    def on_snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
         """Record whether a snapshot transfer succeeded. The follower's next response shows how far its log reaches."""
         if progress := self._progress.get(node_id):
             progress.snapshot = progress.snapshot and arrived
@@ -471,7 +471,7 @@ class Replication:
         if not any(living):
             self._second.forget()
             return index
-        return self._second.reaches(index, max(living), self._raft.log.last_index, now_boot_us)
+        return self._second.advance(index, max(living), self._raft.log.last_index, now_boot_us)
 
     def _durable_at(self, node_id: str) -> int:
         if node_id == self._raft.node_id:

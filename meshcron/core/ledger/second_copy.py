@@ -33,7 +33,7 @@ class SecondCopy:
         """Return when the oldest wait for a learner times out."""
         return self._waiting[0][1] if self._waiting else None
 
-    def reaches(self, durable: int, learner: int, last: int, now_boot_us: int) -> int:
+    def advance(self, durable: int, learner: int, last: int, now_boot_us: int) -> int:
         """Return the highest log index that may be committed now.
 
         An entry must be on this agent's disk. A learner must have it too, unless the wait for a learner has timed out.

@@ -156,12 +156,12 @@ class EtcdElection:
         if writer is not None and (due_us := writer.next_renewal()) is not None and now_us >= due_us:
             writer.renew(self._record(writer.head.term, turn.now), turn)
         if (due_us := self._next_read()) is not None and now_us >= due_us:
-            self._read(turn)
+            self._request_read(turn)
         self._lead_if_ready(turn)
 
     # News from other agents
 
-    def heard_leader(self, term: int, turn: Turn) -> None:
+    def on_leader_heard(self, term: int, turn: Turn) -> None:
         """Postpone the election, because the leader of `term` is alive."""
         if self._evict is not None and term <= self._evict[1]:
             return  # a delayed message from a leader that has exited or stepped down
@@ -179,7 +179,7 @@ class EtcdElection:
             if position.is_beyond(self.writer.head):
                 self.step_down(f"{beat.profile.name} has seen a later term or entry", turn, may_retry=True)
         elif beat.leader == beat.profile.node_id and beat.fence.term >= self._raft.term:
-            self.heard_leader(beat.fence.term, turn)
+            self.on_leader_heard(beat.fence.term, turn)
 
     def on_agent_exited(self, node_id: str, turn: Turn) -> None:
         """If `node_id`, whose process has exited, owns the key, remove the key without waiting for its lease."""
@@ -215,7 +215,7 @@ class EtcdElection:
         self._request, self._sent_boot_us = request, turn.now.boot_us
         turn.at_once(request)
 
-    def _read(self, turn: Turn) -> None:
+    def _request_read(self, turn: Turn) -> None:
         raft, now_us, ours = self._raft, turn.now.boot_us, self._host.membership()
         # While another agent owns the key, entries are read only now and then, to compare them with this agent's.
         is_due = now_us >= self._check_boot_us or self._owner is None or self._evict is not None
@@ -339,7 +339,7 @@ class EtcdElection:
         now, head, owner = turn.now, read.head, read.leader
         if not replaces:
             cluster = head.cluster if head is not None and not is_new else ""
-            self._host.leader_seen(cluster, owner.node_id if owner else "", owner.gates if owner else (), turn)
+            self._host.on_leader_seen(cluster, owner.node_id if owner else "", owner.gates if owner else (), turn)
         if now.boot_us < self._timeout_boot_us or self._owner_boot_us is None:
             return
 

@@ -33,7 +33,7 @@ class CommittedReplication(Replication):
         """Do nothing: copies on replicas do not commit an entry."""
 
     def _notify_successor(self, turn: Turn) -> None:
-        """Do nothing: the leader steps down before it notifies its successor (`EtcdLedger.check_lease`)."""
+        """Do nothing: the leader steps down before it notifies its successor (`EtcdLedger.enforce_lease`)."""
 
     def ready_successor(self, now_boot_us: int) -> str:
         """Return the target of a leadership transfer once all entries are committed, applied and sent to it."""
@@ -108,7 +108,7 @@ class EtcdLedger(BaseLedger):
     def retire(self, generation: int, turn: Turn) -> bool:
         return self._election.retire(generation, turn)
 
-    def check_lease(self, turn: Turn) -> str:
+    def enforce_lease(self, turn: Turn) -> str:
         writer, now_us = self._election.writer, turn.now.boot_us
         if writer is None or not self.leads:
             return ""
@@ -157,14 +157,14 @@ class EtcdLedger(BaseLedger):
         if is_from_leader:
             self._lost_leader = False
             self._raft.heard_boot_us = turn.now.boot_us
-            self._election.heard_leader(self.term, turn)
+            self._election.on_leader_heard(self.term, turn)
         return is_from_leader
 
     def on_heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
         if can_vote:
             self._election.on_heartbeat(beat, turn)
         elif self._election.writer is not None:
-            self._election.writer.check_worker(beat, turn)
+            self._election.writer.on_worker_heartbeat(beat, turn)
 
     def on_write_persisted(self, n: int, now_boot_us: int) -> None:  # noqa: ARG002 - part of the interface
         self._raft.on_write_persisted(n)
@@ -175,5 +175,5 @@ class EtcdLedger(BaseLedger):
     def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> None:
         self._election.on_etcd_response(response, turn)
 
-    def downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:
+    def on_snapshot_downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:
         return self._election.on_snapshot_downloaded(snapshot, turn)

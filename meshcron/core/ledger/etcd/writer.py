@@ -95,7 +95,7 @@ class EtcdWriter:
         """Give up the key, so that the next leader need not wait for the lease to expire."""
         turn.at_once(RevokeLease(lease=self._lease))
 
-    def check_worker(self, beat: Heartbeat, turn: Turn) -> None:
+    def on_worker_heartbeat(self, beat: Heartbeat, turn: Turn) -> None:
         """Warn if a worker has accepted a later term, although the lease was renewed since it first reported that term.
 
         Then no later leader exists, so etcd must have been restored. A worker is not trusted to stop the cluster.

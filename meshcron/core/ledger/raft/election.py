@@ -80,7 +80,7 @@ class Election:
         else:
             self._start_pre_vote(turn)
 
-    def heard_leader(self, turn: Turn) -> None:
+    def on_leader_heard(self, turn: Turn) -> None:
         self._raft.heard_boot_us = turn.now.boot_us
         self._gone = ""
         self._has_deferred = False
@@ -97,7 +97,7 @@ class Election:
         raft = self._raft
         return turn.now.boot_us < self._vote_due_boot_us and (sender, message.term) == (raft.leader, raft.term)
 
-    def lease_lost(self) -> None:
+    def on_lease_lost(self) -> None:
         """Record that this agent stepped down as leader because its lease expired, so that it starts an election
         sooner.
 
@@ -158,7 +158,7 @@ class Election:
         for other in sorted(raft.voters - {raft.node_id}):
             turn.at_once(Send(other, message))
 
-    def pre_vote(self, sender: str, message: PreVote, turn: Turn) -> None:
+    def on_pre_vote(self, sender: str, message: PreVote, turn: Turn) -> None:
         """Handle a PreVote request: tell the sender whether this voter would vote for it."""
         raft = self._raft
         silent_us = turn.now.boot_us - raft.heard_boot_us
@@ -180,7 +180,7 @@ class Election:
         term = message.term if granted else raft.term
         turn.at_once(Send(sender, PreVoteReply(term=term, granted=granted, standing=standing)))
 
-    def pre_vote_reply(self, sender: str, message: PreVoteReply, turn: Turn) -> None:
+    def on_pre_vote_reply(self, sender: str, message: PreVoteReply, turn: Turn) -> None:
         """Handle a response to this agent's PreVote request, and start an election once a majority has agreed.
 
         If a voter of higher rank responds that it will be a candidate itself, this agent lets it go first, but only
@@ -235,7 +235,7 @@ class Election:
         if raft.role == "candidate" and 0 < raft.vote_persist <= n:
             self._count(raft.node_id)
 
-    def vote(self, sender: str, message: Vote, turn: Turn) -> None:
+    def on_vote(self, sender: str, message: Vote, turn: Turn) -> None:
         """Handle a Vote request: grant or deny the vote. A vote is persisted before the response is sent."""
         raft = self._raft
         if message.term > raft.term and not message.hand_over and not self._lost_leader(turn):
@@ -255,7 +255,7 @@ class Election:
         )
         turn.after_writes(Send(sender, reply))
 
-    def vote_reply(self, sender: str, message: VoteReply, turn: Turn) -> None:
+    def on_vote_reply(self, sender: str, message: VoteReply, turn: Turn) -> None:
         """Count a vote for the current term. Responses from non-voters are ignored."""
         raft = self._raft
         if sender not in raft.voters:

@@ -74,15 +74,15 @@ class RaftLedger(BaseLedger):
         applying = now_boot_us if self.has_committed() else None
         return earliest(self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us), applying)
 
-    def check_lease(self, turn: Turn) -> str:
+    def enforce_lease(self, turn: Turn) -> str:
         why = self._replication.why_step_down(turn)
         if why:
             self._raft.become("follower")
             self._raft.leader = ""
             turn.at_once(Alarm("stepped_down", f"no longer leader of term {self.term}: {why}"))
             if why == LEASE_LOST:
-                self._election.lease_lost()
-            self._election.heard_leader(turn)
+                self._election.on_lease_lost()
+            self._election.on_leader_heard(turn)
         return why
 
     def on_timer(self, turn: Turn) -> None:
@@ -111,16 +111,16 @@ class RaftLedger(BaseLedger):
     def on_message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
         match message:
             case PreVote():
-                self._election.pre_vote(sender, message, turn)
+                self._election.on_pre_vote(sender, message, turn)
             case PreVoteReply():
-                self._election.pre_vote_reply(sender, message, turn)
+                self._election.on_pre_vote_reply(sender, message, turn)
             case Vote():
-                self._election.vote(sender, message, turn)
+                self._election.on_vote(sender, message, turn)
             case VoteReply():
-                self._election.vote_reply(sender, message, turn)
+                self._election.on_vote_reply(sender, message, turn)
             case Append():
                 if not self._election.ignores(sender, message, turn) and self._follower.append(sender, message, turn):
-                    self._election.heard_leader(turn)
+                    self._election.on_leader_heard(turn)
                     self._lost_leader = False
                     return True
             case Appended() if message.term > self.term and self.leads and self._replication.progress(sender):
@@ -146,5 +146,5 @@ class RaftLedger(BaseLedger):
     def on_etcd_response(self, response: EtcdResponse, turn: Turn) -> None:  # noqa: ARG002 - part of the interface
         raise AssertionError(f"{type(response).__name__} without a request to etcd")
 
-    def downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:  # noqa: ARG002 - as above
+    def on_snapshot_downloaded(self, snapshot: SnapshotArrived, turn: Turn) -> bool:  # noqa: ARG002 - as above
         raise AssertionError(f"snapshot {snapshot.index} without a request to etcd")

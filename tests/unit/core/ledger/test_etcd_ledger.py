@@ -103,7 +103,7 @@ class Node:
     def check_may_lead(self, now: Instant, *, is_current: bool) -> bool:
         return not (self.is_removed and is_current)
 
-    def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
+    def on_leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
         pass
 
     def on_cluster_recovered(self, generation: int, turn: Turn) -> None:
@@ -113,7 +113,7 @@ class Node:
         """Handle one event in the same steps as the agent, and then a timer if one is due."""
         for step in (act, self.ledger.on_timer):
             ledger, turn = self.ledger, Turn(Instant(self.now_us, WALL_US))
-            ledger.check_lease(turn)
+            ledger.enforce_lease(turn)
             step(turn)
             if clocks := ledger.take_election_win(self.now_us):
                 self.clocks = clocks
@@ -124,7 +124,7 @@ class Node:
             ledger.send(turn, frozenset("abc"), 0)
             self._persists, new = turn.close(self._persists)
             self.effects += new
-            ledger.turn_closed(self._persists, self.now_us)
+            ledger.on_turn_closed(self._persists, self.now_us)
             if self.has_working_disk:
                 ledger.on_write_persisted(self._persists, self.now_us)
 
@@ -330,7 +330,7 @@ def test_an_agent_without_data_loads_snapshot_and_log_from_etcd_before_it_leads(
     assert node.one(effects.DownloadSnapshot).snapshot == acquire.head.snapshot
 
     def install(turn: Turn) -> None:
-        assert node.ledger.downloaded(events.SnapshotArrived("", 0, 1, 1, LOG[0].crc, catalog_of([])), turn)
+        assert node.ledger.on_snapshot_downloaded(events.SnapshotArrived("", 0, 1, 1, LOG[0].crc, catalog_of([])), turn)
         node.ledger.on_snapshot_installed(1, 1, LOG[0].crc, frozenset("a"))
 
     node.has_working_disk = has_working_disk

@@ -627,7 +627,7 @@ def test_a_candidate_gives_up_when_a_voter_responds_with_a_higher_term() -> None
     raft = leader._raft
     raft.become("follower")
     raft.become("candidate")
-    Election(raft, lambda _: 0, lambda: 0).vote_reply("b", VoteReply(term=2, granted=False), turn)
+    Election(raft, lambda _: 0, lambda: 0).on_vote_reply("b", VoteReply(term=2, granted=False), turn)
     assert (raft.role, effects_of(turn)) == ("follower", ([BallotRow(2, "")], []))
 
 
