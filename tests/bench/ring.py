@@ -143,7 +143,7 @@ class Ring:
             running=0,
             applied_index=0,
             roster_index=0,
-            suspects=peer.ring.suspects(peer.hears, self.now_us),
+            suspects=peer.ring.update_suspects(peer.hears, self.now_us),
             failed=failed,
             pause_us=peer.pause_us,
         )

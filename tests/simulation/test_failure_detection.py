@@ -83,7 +83,7 @@ def test_a_member_is_not_marked_failed_if_only_the_leader_misses_its_heartbeats(
     for _ in range(40):
         world.run_for(0.1)
         assert unheard.node_id not in leader.agent.ring.failed, "the leader alone says that a member has failed"
-    assert unheard.node_id in leader.agent.ring.suspects([unheard.node_id], leader.now().boot_us)
+    assert unheard.node_id in leader.agent.ring.update_suspects([unheard.node_id], leader.now().boot_us)
     at_end(world)
     assert {one.reason for one in runs_of(world, uid)} == {""}
 

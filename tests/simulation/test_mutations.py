@@ -846,7 +846,7 @@ MUTATIONS = (
     Mutation(
         "the leader's verdict needs another watcher",
         Ring,
-        "_has_failed",
+        "_advance_suspicion",
         "node_id not in confirmed",
         "False",
         failure_detection.test_a_member_is_not_marked_failed_if_only_the_leader_misses_its_heartbeats,

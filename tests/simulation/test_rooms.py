@@ -372,7 +372,7 @@ MUTATIONS = (
     Mutation(
         "a failed member stays failed",
         Ring,
-        "_has_failed",
+        "_advance_suspicion",
         "if node_id in self._failed:",
         "if False:",
         the_followers_restart_beside_a_dark_room,

@@ -158,7 +158,7 @@ class KnownMembers:
 
     def _placed(self, info: MemberInfo) -> MemberInfo:
         if info.node_id != self._settings.node_id:
-            return self.places.fill(info)
+            return self.places.with_place(info)
         return replace(info, endpoint=self.endpoint, addresses=self.addresses, incarnation=self._settings.incarnation)
 
     def member(self, node_id: str) -> MemberInfo | None:

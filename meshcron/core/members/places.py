@@ -95,7 +95,7 @@ class Places:
         if place := self._places.get(node_id):
             self._keep(node_id, replace(place, incarnation=0))
 
-    def fill(self, info: MemberInfo) -> MemberInfo:
+    def with_place(self, info: MemberInfo) -> MemberInfo:
         place = self._places.get(info.node_id)
         if place is None:
             return replace(info, endpoint=None, addresses=(), incarnation=0)

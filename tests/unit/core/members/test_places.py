@@ -30,7 +30,7 @@ def reported(*addresses: str, incarnation: int = 3, endpoint: Endpoint = AT) -> 
 
 
 def hosts(places: Places) -> tuple[str, ...]:
-    return places.fill(INFO).addresses
+    return places.with_place(INFO).addresses
 
 
 def test_the_known_addresses_of_a_member_include_those_that_other_members_report() -> None:
@@ -51,7 +51,7 @@ def test_the_addresses_of_a_restarted_agent_replace_those_from_before_the_restar
     places.take(reported("192.0.2.9", incarnation=4, endpoint=moved))
     places.learn(profile("192.0.2.1"))
     places.take(reported("192.0.2.1"))
-    found = places.fill(INFO)
+    found = places.with_place(INFO)
     assert (found.endpoint, found.addresses, found.incarnation) == (moved, ("192.0.2.9",), 4)
 
 
@@ -71,7 +71,7 @@ def test_an_agent_that_announces_127_0_0_1_is_listed_under_the_address_it_connec
     places = Places()
     hello = seen_at(Hello(profile(endpoint=replace(AT, host="127.0.0.1")), "", 0), "2001:db8::5")
     places.learn(hello.profile)
-    found = places.fill(INFO)
+    found = places.with_place(INFO)
     assert found.endpoint == replace(AT, host="2001:db8::5")
     assert found.addresses == ("2001:db8::5", "127.0.0.1")
 
@@ -87,7 +87,7 @@ def test_the_table_of_agent_addresses_drops_invalid_and_excess_entries() -> None
     assert "192.0.2.99" not in hosts(places)
     for number in range(PLACES_MAX):
         places.learn(replace(profile(), node_id=f"n{number}"))
-    assert places.fill(INFO).endpoint is None
+    assert places.with_place(INFO).endpoint is None
 
 
 def test_a_copy_of_an_agent_does_not_displace_the_known_addresses_of_the_original() -> None:
@@ -107,7 +107,7 @@ def test_a_full_address_table_never_evicts_the_address_of_a_member() -> None:
     places.set_members(set(members))
     for node_id in (*members, *(f"n{number}" for number in range(PLACES_MAX + 1))):
         places.learn(replace(profile(), node_id=node_id))
-    kept = [one for one in (*members, "n0", "n1") if places.fill(replace(INFO, node_id=one)).endpoint]
+    kept = [one for one in (*members, "n0", "n1") if places.with_place(replace(INFO, node_id=one)).endpoint]
     assert kept == [*members, "n1"]
     assert places.take_changed() == set(members)
     assert not places.take_changed()
