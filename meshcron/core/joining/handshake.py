@@ -574,7 +574,7 @@ class Handshake:
             origin=welcome.origin,
         )
         self._known.take_news(news)
-        self._rollback_check.check_member_list(turn)
+        self._rollback_check.drop_lost_member_list(turn)
 
     def _handle_wait(self, wait: Wait, turn: Turn) -> None:
         for gate in wait.gates[:GATES_MAX]:

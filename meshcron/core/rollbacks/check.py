@@ -97,7 +97,7 @@ class RollbackCheck:
         if hello.witness and not self.is_recorded(hello.profile.node_id, hello.witness):
             self._record(hello.profile.node_id, hello.profile.name, hello.witness, turn.now.wall_us, turn)
 
-    def check_member_list(self, turn: Turn) -> None:
+    def drop_lost_member_list(self, turn: Turn) -> None:
         """Drop a member list of a lost history. If it has other voters, their data wins, and this agent rejoins."""
         news = self._known.news
         if news is None or not self._is_only_voter(self._state.generation) or not self._lacks_roster(news.roster_index):
