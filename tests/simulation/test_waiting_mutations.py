@@ -139,7 +139,7 @@ MUTATIONS = (
     Mutation(
         "a command that has failed may still reboot",
         RebootWaits,
-        "result",
+        "settle_result",
         'item.kind == "failed":',
         "not (item.reason.startswith(HELD) or _may_have_rebooted(item)):",
         each_voter_reboots_two_seconds_after_its_command_has_failed,

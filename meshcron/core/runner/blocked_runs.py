@@ -40,7 +40,7 @@ class BlockedRuns:
         if not self._uids:
             self._released.clear()
 
-    def slot_freed(self, uid: int) -> None:
+    def on_slot_freed(self, uid: int) -> None:
         if uid in self._by_job and not self._slots.has_job(uid):
             heapq.heappush(self._released, (next(iter(self._by_job[uid].values())), uid))
 

@@ -29,7 +29,7 @@ class Deadlines:
         heapq.heappush(self._heap, (boot_us, execution_id, force))
         self.prune(busy)
 
-    def passed(self, now_boot_us: int) -> Iterator[tuple[str, bool]]:
+    def pop_passed(self, now_boot_us: int) -> Iterator[tuple[str, bool]]:
         """Pop the expired deadlines of running executions. Yields (execution id, whether to send SIGKILL)."""
         while self._heap and self._heap[0][0] <= now_boot_us:
             _, execution_id, force = heapq.heappop(self._heap)

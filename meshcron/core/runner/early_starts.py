@@ -95,7 +95,7 @@ class EarlyStarts:
                 return seen, seen.order, barrier
         return None
 
-    def mistimed(self) -> list[str]:
+    def cancel_mistimed(self) -> list[str]:
         """Return the executions to cancel because cluster time has stepped since their barriers were set."""
         if self._origin_boot_us == self._clock.boot_us(0):
             return []
@@ -108,7 +108,7 @@ class EarlyStarts:
             ]
         )
 
-    def displaced(self, slots: int, cluster_us: int) -> list[str]:
+    def cancel_for_slots(self, slots: int, cluster_us: int) -> list[str]:
         """Return the executions to cancel so that due executions get `slots` slots, those that are due last first."""
         missing = slots - len(self._cancelling)
         if missing <= 0:

@@ -59,11 +59,17 @@ class RebootWaits:
     def expired(self, now: Instant) -> list[str]:
         return [execution_id for execution_id, boot_us in self._deadlines.items() if boot_us <= now.boot_us]
 
-    def result(self, seen: LocalExecution, item: ResultItem, now: Instant, *, got_term: bool = False) -> ResultItem:
+    def settle_result(
+        self, seen: LocalExecution, item: ResultItem, now: Instant, *, got_term: bool = False
+    ) -> ResultItem:
         """Return the result of an execution whose command has ended with `item`. It may be one to hold."""
         if seen.order and seen.order.ends_at_shutdown and item.kind == "ended":
             is_signalled = got_term or _has_shutdown_signal(item) or item.reason.startswith(HELD)
-            return self._after_signal(seen, item, now) if is_signalled and item.reason != MACHINE_RESTARTED else item
+            return (
+                self._settle_after_signal(seen, item, now)
+                if is_signalled and item.reason != MACHINE_RESTARTED
+                else item
+            )
         if seen.order is None or not seen.order.reboots or item.kind == "failed":  # the command has not started
             return item
         held = item if item.reason.startswith(HELD) else _held(item, seen.started_wall_us or now.wall_us, now)
@@ -78,7 +84,7 @@ class RebootWaits:
             return _ended(replace(held, kind="timeout", reason=not_returned(limit_us), success=False), now)
         return _ended(replace(held, reason="", success=True), now)
 
-    def _after_signal(self, seen: LocalExecution, item: ResultItem, now: Instant) -> ResultItem:
+    def _settle_after_signal(self, seen: LocalExecution, item: ResultItem, now: Instant) -> ResultItem:
         """Return the result of a `@reboot` job that a signal has ended: a shutdown, if the machine has booted since."""
         assert item.ending is not None
         if seen.incarnation < self.boot_start:
@@ -87,12 +93,12 @@ class RebootWaits:
         self._deadlines[seen.execution_id] = now.boot_us + AFTER_SIGNAL_US - waited_us
         return replace(item, reason=HELD_FAILURE + item.reason.removeprefix(HELD_FAILURE))
 
-    def killed(self, seen: LocalExecution, now: Instant) -> ResultItem:
+    def on_killed(self, seen: LocalExecution, now: Instant) -> ResultItem:
         """Return the held result of an execution that is killed while it waits."""
         assert seen.result is not None
         if seen.order and seen.order.ends_at_shutdown:  # no reboot is expected
             return replace(self.give_up(seen, now), kind="killed", reason="", success=False)
-        return self.result(seen, replace(seen.result, kind="killed", reason=HELD_FAILURE, success=False), now)
+        return self.settle_result(seen, replace(seen.result, kind="killed", reason=HELD_FAILURE, success=False), now)
 
     def give_up(self, seen: LocalExecution, now: Instant) -> ResultItem:
         """Stop waiting for the reboot, and return the final result."""

@@ -149,7 +149,7 @@ class Runner:
                 self._unconfirmed.add(seen.execution_id)
                 self._queue.add(seen.start_by_cluster_us, seen.execution_id)
             elif seen.result and seen.result.reason.startswith(HELD):
-                self._finish(seen, self._reboots.result(seen, seen.result, turn.now), turn)
+                self._finish(seen, self._reboots.settle_result(seen, seen.result, turn.now), turn)
             else:
                 self._records.resume(seen)
 
@@ -276,7 +276,7 @@ class Runner:
             return
         cluster_us = self._clock.cluster_us(turn.now)
         self.early.expire(cluster_us)
-        for execution_id in self.early.mistimed():
+        for execution_id in self.early.cancel_mistimed():
             self._cancel(execution_id, turn)
         self._queue.fall_due(cluster_us)
         if self._queue.is_late(cluster_us):
@@ -292,7 +292,7 @@ class Runner:
         if len(self._queue) and not self.more:
             self.slots.warn_of_wait(turn)
         missing = self._queue.slots_wanted + self.slots.used - self.slots.total
-        for execution_id in self.early.displaced(missing, cluster_us):
+        for execution_id in self.early.cancel_for_slots(missing, cluster_us):
             self._cancel(execution_id, turn)
         while self._has_spare_slot() and started < STARTS_PER_TURN and (early := self.early.take(cluster_us)):
             seen, order, barrier = early
@@ -300,7 +300,7 @@ class Runner:
             started += 1
 
     def _skip_expired(self, cluster_us: int, turn: Turn) -> None:
-        note = self.slots.note()
+        note = self.slots.shortage_note()
         for seen, why in self._queue.give_up(cluster_us):
             if why == NO_FREE_SLOT:
                 self.slots.warn_of_skip(note, turn)
@@ -336,7 +336,7 @@ class Runner:
 
     def _release(self, execution_id: str) -> None:
         if execution_id in self.slots.execution_ids():
-            self._queue.blocked.slot_freed(self.slots.release(execution_id))
+            self._queue.blocked.on_slot_freed(self.slots.release(execution_id))
 
     # Standalone jobs
 
@@ -502,7 +502,7 @@ class Runner:
         if seen is None or seen.state in DEAD or self._is_left_to_boot(seen):
             return
         self._release(execution_id)
-        self._finish(seen, self._reboots.result(seen, item, turn.now, got_term=got_term), turn)
+        self._finish(seen, self._reboots.settle_result(seen, item, turn.now, got_term=got_term), turn)
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
@@ -517,7 +517,7 @@ class Runner:
                 return
         self._records.finish(seen, item, turn, is_held=seen.execution_id in self._reboots)
 
-    def result_ack(self, message: ResultAck, turn: Turn) -> None:
+    def on_result_ack(self, message: ResultAck, turn: Turn) -> None:
         """Stop resending the results that the leader has committed."""
         self._clock.hear(turn.now, message.cluster_us)
         for execution_id in message.execution_ids:
@@ -557,7 +557,7 @@ class Runner:
                 self._mark_stopped(execution_id, start_by_cluster_us, turn)
             return "not_started"
         if kill and execution_id in self._reboots:
-            self._finish(seen, self._reboots.killed(seen, turn.now), turn)
+            self._finish(seen, self._reboots.on_killed(seen, turn.now), turn)
         if seen.state in DEAD:
             return "ended"
         if kill and not seen.ending_as:
@@ -583,7 +583,7 @@ class Runner:
     def _pass_deadlines(self, turn: Turn) -> None:
         for seen in (self._seen[execution_id] for execution_id in self._reboots.expired(turn.now)):
             self._finish(seen, self._reboots.give_up(seen, turn.now), turn)
-        for execution_id, force in self._deadlines.passed(turn.now.boot_us):
+        for execution_id, force in self._deadlines.pop_passed(turn.now.boot_us):
             seen = self._seen[execution_id]
             if force:
                 turn.at_once(SignalProcess(execution_id, force=True))

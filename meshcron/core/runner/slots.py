@@ -86,7 +86,7 @@ class Slots:
 
     # Who has the most
 
-    def note(self) -> str:
+    def shortage_note(self) -> str:
         """Name the job that has the most slots, as the end of a reason; "" unless slots are short."""
         if not self.is_short:
             return ""
@@ -104,7 +104,7 @@ class Slots:
         usual = max(1, self.kept)
         overlapping = self.used - len(self._shares)  # checked first, to spare a burst the search
         if overlapping >= usual and self._largest().count > usual:
-            self._warn("runs wait for a slot", self.note(), turn)
+            self._warn("runs wait for a slot", self.shortage_note(), turn)
 
     def warn_of_skip(self, note: str, turn: Turn) -> None:
         self._warn("a run got no slot in time", note, turn)

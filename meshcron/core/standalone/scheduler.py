@@ -92,7 +92,7 @@ class LocalScheduler:
                 self._waiting.add(hold)
                 undecided.append(hold)
         if is_blocked or (self._due and not slots.has_free):
-            self._shortage = wall_us, slots.note()
+            self._shortage = wall_us, slots.shortage_note()
             slots.warn_of_wait(turn)
         self._due += reversed(undecided)
 

@@ -165,7 +165,7 @@ class Hand:
     def acknowledge(self, *names: str) -> None:
         """Tell the runner that these results are committed."""
         message = ResultAck(names, self.cluster_us)
-        self._from_leader(lambda turn: self.runner.result_ack(message, turn))
+        self._from_leader(lambda turn: self.runner.on_result_ack(message, turn))
 
     # process events
 

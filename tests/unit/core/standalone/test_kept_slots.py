@@ -48,7 +48,7 @@ def test_a_renamed_standalone_job_stays_blocked_and_is_named_by_its_new_name() -
     lab.ask(commands.RenameJob("hang", "sync"))
     lab.advance(5)
     assert launched(lab) == {"hang": 14}
-    assert lab.agent.runner.slots.note() == "; sync has the most slots (14 of 16)"
+    assert lab.agent.runner.slots.shortage_note() == "; sync has the most slots (14 of 16)"
 
 
 def test_a_retry_takes_a_kept_slot_only_if_its_job_has_no_other_slot() -> None:
