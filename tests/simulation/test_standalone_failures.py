@@ -459,7 +459,7 @@ def test_a_rebooted_holder_and_the_leader_still_know_whether_its_copy_of_a_job_i
     site.power_cycle(1, laptop)
     site.run(20)
     assert has_definitions(laptop) is True
-    laptop.agent.standalone.standing = lambda *_: None  # type: ignore[method-assign]
+    laptop.agent.standalone.on_standing = lambda *_: None  # type: ignore[method-assign]
     site.heal()
     if is_changed:
         site.edit(uid, command="changed")

@@ -41,7 +41,7 @@ class Backlog:
 
     def add(self, hold: Hold, report: Report, turn: Turn) -> None:
         """Store a job's newest report, and its mark."""
-        uid, report = hold.mark.uid, hold.numbered(report, turn.now.wall_us)
+        uid, report = hold.mark.uid, hold.stamp_report(report, turn.now.wall_us)
         hold.save(turn)
         if uid in self.reports and _continues(self.reports[uid][-1], report):
             before = self._remove(uid, -1, turn)

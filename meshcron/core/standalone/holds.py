@@ -124,17 +124,17 @@ class Hold:
         pauses = (quiet_of_pause(part, wall_us) for part in (self.mark.paused, *of_tags))
         return quiet_of_job(self.definition, state.job, wall_us) or next(filter(None, pauses), None)
 
-    def next_number(self, wall_us: int) -> int:
+    def allocate_number(self, wall_us: int) -> int:
         """Allocate a number. It follows the clock, so that a disk that was rolled back does not reuse old ones."""
         self.mark.number = max(self.mark.number + 1, wall_us)
         return self.mark.number
 
-    def numbered(self, report: Report, wall_us: int) -> Report:
+    def stamp_report(self, report: Report, wall_us: int) -> Report:
         """Complete a report as the job's newest."""
         self.mark.counts += report.own_counts
         return replace(
             report,
-            number=self.next_number(wall_us),
+            number=self.allocate_number(wall_us),
             counts=self.mark.counts,
             cursor_wall_us=self.state.cursor_wall_us,
             paused=self.mark.paused,

@@ -64,7 +64,7 @@ class LocalScheduler:
             return
         self.rules.spent, self._freed = 0, runner.freed
         if not is_current:
-            self._find_due(turn)
+            self._refresh_due(turn)
         self.order.begin_turn()
         slots, undecided, is_blocked = runner.slots, [], False
         while self._due and slots.has_free:
@@ -79,7 +79,7 @@ class LocalScheduler:
                 undecided.append(hold)
                 is_blocked = True
                 continue
-            keeps_waiting = self._keeps_waiting(hold, turn, is_busy=is_busy)
+            keeps_waiting = self._defer_tick(hold, turn, is_busy=is_busy)
             running = len(hold.mark.running)
             if not keeps_waiting and self._decide(hold, turn, is_busy=is_busy):
                 self._waiting.discard(hold)
@@ -96,17 +96,19 @@ class LocalScheduler:
             slots.warn_of_wait(turn)
         self._due += reversed(undecided)
 
-    def _keeps_waiting(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
+    def _defer_tick(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
         """Whether a due tick is not decided yet. That ends at its deadline, when the leader expects a report."""
         wall_us = turn.now.wall_us
         if not is_busy:
-            return hold in self._waiting and self._awaits_turn(hold, wall_us)
+            return hold in self._waiting and self._defer_for_turn(hold, wall_us)
         if wall_us > (deadline_us := _tick_of(hold) + hold.state.job.start_deadline_us):
             return False
         self.next_wall_us = min(self.next_wall_us, deadline_us + 1)
-        return self._awaits_past_run(hold, turn) if self._runner.has_past_run(hold.mark.uid) else hold in self._waiting
+        return (
+            self._defer_for_past_run(hold, turn) if self._runner.has_past_run(hold.mark.uid) else hold in self._waiting
+        )
 
-    def _awaits_turn(self, hold: Hold, wall_us: int) -> bool:
+    def _defer_for_turn(self, hold: Hold, wall_us: int) -> bool:
         """Whether a catch-up waits for earlier runs. If so, the next look is arranged."""
         state, tick = hold.state, hold.state.next_wall_us
         if hold not in self._on_time_us:
@@ -117,7 +119,7 @@ class LocalScheduler:
             self.next_wall_us = min(self.next_wall_us, until_us)
         return until_us > wall_us
 
-    def _awaits_past_run(self, hold: Hold, turn: Turn) -> bool:
+    def _defer_for_past_run(self, hold: Hold, turn: Turn) -> bool:
         """Whether a tick waits for a run for a past time. Only the newest does, and the earlier ones are missed."""
         state, wall_us = hold.state, turn.now.wall_us
         if hold.quiet(state, state.next_wall_us):
@@ -128,7 +130,7 @@ class LocalScheduler:
         self.next_wall_us = min(self.next_wall_us, self.rules.next_tick(state, last) or INDEFINITE_US)
         return True
 
-    def _find_due(self, turn: Turn) -> None:
+    def _refresh_due(self, turn: Turn) -> None:
         """Look at all holds. A slot that becomes free does not need that."""
         wall_us = turn.now.wall_us
         holds = [hold for hold in self._holds.values() if hold.definition]
@@ -150,7 +152,7 @@ class LocalScheduler:
         was_ahead = leader_us is not None and leader_us < created_us - REPEAT_US
         return turn.now.wall_us < created_us and not hold.mark.last_run_wall_us and not was_ahead
 
-    def look_again(self) -> None:
+    def reset_waits(self) -> None:
         self.next_wall_us, self._waiting, self._on_time_us = 0, set(), {}
 
     def _step_back(self, hold: Hold, turn: Turn) -> None:
@@ -180,8 +182,8 @@ class LocalScheduler:
             reason = DELAYED_BY_PAST if self._runner.has_past_run(hold.mark.uid) else OVERLAP
             self._skip(hold, self.rules.skip(state, state.next_wall_us, reason), turn)
         elif isinstance(found, Skip):
-            self._skip(hold, self._with_shortage(hold, found, turn), turn)
-        elif found == "catch_up" and self._awaits_turn(hold, wall_us):
+            self._skip(hold, self._report_shortage(hold, found, turn), turn)
+        elif found == "catch_up" and self._defer_for_turn(hold, wall_us):
             return False
         elif not is_busy:
             self._start(hold, turn, is_catch_up=found == "catch_up")
@@ -191,7 +193,7 @@ class LocalScheduler:
             self._skip(hold, self.rules.skip(state, state.next_wall_us, OVERLAP), turn)
         return True
 
-    def _with_shortage(self, hold: Hold, skip: Skip, turn: Turn) -> Skip:
+    def _report_shortage(self, hold: Hold, skip: Skip, turn: Turn) -> Skip:
         """Name the job that had the most slots, if the missed ticks have waited for a slot."""
         short_wall_us, note = self._shortage
         if not skip.from_wall_us <= short_wall_us <= turn.now.wall_us or hold in self._waiting:
@@ -220,7 +222,7 @@ class LocalScheduler:
     def _start(self, hold: Hold, turn: Turn, *, is_catch_up: bool) -> None:
         """Start a tick. The mark is written in one transaction with the execution's state `starting`."""
         state, mark = hold.state, hold.mark
-        tick, run = state.next_wall_us, hold.next_number(turn.now.wall_us)
+        tick, run = state.next_wall_us, hold.allocate_number(turn.now.wall_us)
         run_id = local_run_id(mark.uid, mark.node_id, run)
         logical_time = logical_text(state.job, state.created_wall_us, tick)
         order = Order(

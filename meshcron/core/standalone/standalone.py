@@ -143,7 +143,7 @@ class Standalone:
 
     # Definitions
 
-    def standing(self, sender: str, message: Standing, turn: Turn) -> None:
+    def on_standing(self, sender: str, message: Standing, turn: Turn) -> None:
         """Take over the leader's list of this machine's jobs, and ask for the definitions that are missing."""
         fencing = self._runner.fencing
         is_stale = message.fence < fencing.fence or (message.fence, message.serial) <= self._heard
@@ -181,7 +181,7 @@ class Standalone:
         elif readable or not message.definitions:  # after only unreadable ones, asking again would bring the same
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(missing))))
         self._erase_specs(turn)
-        self._scheduler.look_again()
+        self._scheduler.reset_waits()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
 
     def forget_serial(self) -> None:
@@ -258,7 +258,7 @@ class Standalone:
         hold.mark.digest = 0
         self._ask_for_list()
         hold.save(turn)
-        self._scheduler.look_again()
+        self._scheduler.reset_waits()
 
     # Runs, for the runner
 
