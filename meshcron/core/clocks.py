@@ -73,9 +73,9 @@ class ClusterClock:
 
     # As a follower
 
-    def see_term(self, now: Instant, term: tuple[int, int]) -> None:
-        """Start a new estimate of cluster time if the leader has changed. Call this before `hear`, for each leader
-        heartbeat.
+    def note_term(self, now: Instant, term: tuple[int, int]) -> None:
+        """Start a new estimate of cluster time if the leader has changed. Call this before `on_leader_time`, for
+        each leader heartbeat.
 
         `term` is the leader's (generation, Raft term). A leader that has just booted with a slow wall clock may be
         behind this agent's estimate. With the old estimate, this agent would reject every run request as late.
@@ -87,7 +87,7 @@ class ClusterClock:
         """Treat the next leader as a new one, even if it has the same term. It may have been rolled back."""
         self._term = (0, 0)
 
-    def hear(self, now: Instant, cluster_us: int) -> None:
+    def on_leader_time(self, now: Instant, cluster_us: int) -> None:
         """Update the estimate of cluster time from a leader's timestamp. The least delayed timestamp is the most
         accurate."""
         if self.leads or not cluster_us:
@@ -195,7 +195,7 @@ class StepDetector:
         """Whether the last reading may lead to a step."""
         return bool(self._readings_us)
 
-    def look(self, agreed_us: int, each_us: Collection[int], voters: int) -> int:
+    def record_reading(self, agreed_us: int, each_us: Collection[int], voters: int) -> int:
         """Record a reading, and return the size of the step to take now; 0 = none.
 
         `agreed_us` is how far the voters' median is ahead of the cluster's wall time, and `each_us` how far each of
@@ -231,7 +231,7 @@ class SkewDetector:
         """Return how far a member's clock is ahead, or 0 unless its skew is confirmed."""
         return self._wrong.get(node_id, 0)
 
-    def look(self, ahead_us: Mapping[str, int], online: Iterable[str] = ()) -> list[str]:
+    def record_skews(self, ahead_us: Mapping[str, int], online: Iterable[str] = ()) -> list[str]:
         """Record the skews measured since the last call (`ahead_us`, by node id), and return the members to report now.
 
         An `online` member without a measurement keeps its count, because its next heartbeat is not due yet.

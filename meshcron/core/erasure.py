@@ -35,7 +35,7 @@ class Erasure:
         )
         self._is_pending = self._last_index > 0
 
-    def applying(self, committed: Committed) -> None:
+    def note_entry(self, committed: Committed) -> None:
         """Note whether an entry adds or replaces unencrypted credentials. Call this before the entry is applied."""
         if isinstance(committed.entry, entries.ResourcePut | entries.ResourceDelete):
             if _is_plain(committed.entry):

@@ -711,7 +711,7 @@ MUTATIONS = (
     Mutation(
         "what follows a late snapshot stays",
         Agent,
-        "_snapshot_arrived",
+        "_on_snapshot_arrived",
         "self.ledger.holds(event.index, event.term)",
         "False",
         disks.test_a_follower_keeps_its_newer_log_entries_when_a_delayed_snapshot_arrives,
@@ -1067,7 +1067,7 @@ MUTATIONS = (
     Mutation(
         "a corrected clock is followed at once",
         StepDetector,
-        "look",
+        "record_reading",
         "len(self._readings_us) < STEP_READINGS",
         "True",
         clock_steps.SCENARIOS["a small step back"],

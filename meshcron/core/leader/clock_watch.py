@@ -69,7 +69,9 @@ class ClockWatch:
             self._steps = StepDetector()
             return False
         ours_us, offset_us = self._clock.wall_us(now), self._clock.offset_us
-        step_us = self._steps.look(wall_us - ours_us, [wall_us - ours_us for wall_us in walls_us.values()], len(voters))
+        step_us = self._steps.record_reading(
+            wall_us - ours_us, [wall_us - ours_us for wall_us in walls_us.values()], len(voters)
+        )
         if not step_us:
             if not self._steps.is_counting:
                 self._clock.slew(now, wall_us)
@@ -98,7 +100,7 @@ class ClockWatch:
         problems = dict.fromkeys(sorted(self._state.wrong_clocks.difference(names.values())), "")
         problems |= {names[node_id]: "" for node_id, ahead in ahead_us.items() if abs(ahead) <= AGREE_US}
         online = (node_id for node_id in names if self._ring.is_heard(node_id, turn.now.boot_us))
-        for node_id in self.skew.look(ahead_us, online):
+        for node_id in self.skew.record_skews(ahead_us, online):
             problem = wrong_clock(names[node_id], ahead_us[node_id], voters)
             turn.at_once(Alarm("clock_wrong", f"{problem}. Check that NTP is running"))
         for node_id, name in names.items():

@@ -192,7 +192,7 @@ class Runner:
             turn.after_writes(Send(sender, RunAck(self.fencing.fence, stale)))
             return
         self.fencing.obey(message.fence, turn)
-        self._clock.hear(turn.now, message.cluster_us)
+        self._clock.on_leader_time(turn.now, message.cluster_us)
         self._ordered_by = sender
         given = {spec_digest(spec): spec for spec in message.specs}
         ours = [order for order in message.orders if order.node_id == self._node_id]
@@ -519,7 +519,7 @@ class Runner:
 
     def on_result_ack(self, message: ResultAck, turn: Turn) -> None:
         """Stop resending the results that the leader has committed."""
-        self._clock.hear(turn.now, message.cluster_us)
+        self._clock.on_leader_time(turn.now, message.cluster_us)
         for execution_id in message.execution_ids:
             if self._records.acknowledge(execution_id, turn):
                 self._handing_back.discard(execution_id)
@@ -536,7 +536,7 @@ class Runner:
         if message.fence < self.fencing.fence:
             return
         self.fencing.obey(message.fence, turn)
-        self._clock.hear(turn.now, message.cluster_us)
+        self._clock.on_leader_time(turn.now, message.cluster_us)
         items: list[StopAckItem] = []
         for item in message.items:
             state = self._stop_one(item.execution_id, item.start_by_cluster_us, item.kill, turn)
