@@ -69,9 +69,8 @@ class ClockWatch:
             self._steps = StepDetector()
             return False
         ours_us, offset_us = self._clock.wall_us(now), self._clock.offset_us
-        step_us = self._steps.record_reading(
-            wall_us - ours_us, [wall_us - ours_us for wall_us in walls_us.values()], len(voters)
-        )
+        ahead_us = [voter_wall_us - ours_us for voter_wall_us in walls_us.values()]
+        step_us = self._steps.record_reading(wall_us - ours_us, ahead_us, len(voters))
         if not step_us:
             if not self._steps.is_counting:
                 self._clock.slew(now, wall_us)

@@ -65,11 +65,9 @@ class RebootWaits:
         """Return the result of an execution whose command has ended with `item`. It may be one to hold."""
         if seen.order and seen.order.ends_at_shutdown and item.kind == "ended":
             is_signalled = got_term or _has_shutdown_signal(item) or item.reason.startswith(HELD)
-            return (
-                self._settle_after_signal(seen, item, now)
-                if is_signalled and item.reason != MACHINE_RESTARTED
-                else item
-            )
+            if is_signalled and item.reason != MACHINE_RESTARTED:
+                return self._settle_after_signal(seen, item, now)
+            return item
         if seen.order is None or not seen.order.reboots or item.kind == "failed":  # the command has not started
             return item
         held = item if item.reason.startswith(HELD) else _held(item, seen.started_wall_us or now.wall_us, now)

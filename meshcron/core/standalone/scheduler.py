@@ -104,9 +104,9 @@ class LocalScheduler:
         if wall_us > (deadline_us := _tick_of(hold) + hold.state.job.start_deadline_us):
             return False
         self.next_wall_us = min(self.next_wall_us, deadline_us + 1)
-        return (
-            self._defer_for_past_run(hold, turn) if self._runner.has_past_run(hold.mark.uid) else hold in self._waiting
-        )
+        if self._runner.has_past_run(hold.mark.uid):
+            return self._defer_for_past_run(hold, turn)
+        return hold in self._waiting
 
     def _defer_for_turn(self, hold: Hold, wall_us: int) -> bool:
         """Whether a catch-up waits for earlier runs. If so, the next look is arranged."""

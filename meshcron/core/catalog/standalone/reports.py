@@ -113,9 +113,8 @@ class LocalRuns:
             self._context.rows.append(ExecutionRow(execution))
             self._context.health.alerts.on_execution_started(job, execution)
         if report.result is not None:
-            self._outcomes.apply_results(
-                entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old
-            )
+            result = replace(report.result, execution_id=id_)
+            self._outcomes.apply_results(entries.Results(cluster_us, (result,)), is_old)
 
     def _skip_repeats(self, holder: Holder, tick_wall_us: int) -> None:
         """A machine has run a deleted job, so it does not catch up on that time for a new job of the same name."""

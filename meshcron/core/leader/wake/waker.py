@@ -66,9 +66,8 @@ class Waker:
             return
         tried = (state.members[number] for number, wake in state.wakes.machines.items() if not wake.is_over)
         online = tuple(sorted(member.number for member in tried if self._woken.is_online(member.node_id, now)))
-        if (
-            items := (*self._reboots.advance(now), *self._restore_previous(online, now), *self._plan_due_steps(now))
-        ) or online:
+        items = (*self._reboots.advance(now), *self._restore_previous(online, now), *self._plan_due_steps(now))
+        if items or online:
             self._proposed_index = self._ledger.propose(entries.MachinesWake(items, online=online), turn)
 
     def _restore_previous(self, online: Sequence[int], now: Instant) -> Iterator[entries.WakeItem]:
