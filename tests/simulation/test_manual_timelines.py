@@ -89,7 +89,7 @@ def test_a_hung_backup_is_overdue_after_two_scheduled_times_and_the_grace_period
 
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_a_child_starts_when_both_parents_have_succeeded_in_the_same_round(is_repeated):
-    """The example in docs/job-rules.md."""
+    """The example in docs/several-parents.md."""
     week = Week()
     week.daily("dump", 2)
     week.daily("sync", 2.5)

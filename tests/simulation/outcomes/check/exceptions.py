@@ -200,7 +200,7 @@ EXCEPTIONS = {
     ),
     # A child combines a manual run with the results of a later round.
     "manual run counts for the next time": Citation(
-        "job-rules.md",
+        "several-parents.md",
         "With `concurrency: forbid`, a manual run that is still running at its job's next time counts for that time, "
         "unless it completes the round before. This does not apply to a job with jitter or `standalone`.",
     ),
