@@ -29,6 +29,9 @@ EXCEPTIONS = {
         "operating.md", "`--catch-up latest` starts the last missed run, `all` up to 100 of them, and `skip` none."
     ),
     "late run replaced": Citation("job-rules.md", "With `latest`, a new run replaces the waiting one."),
+    "killed while asleep": Citation(
+        "sleeping-machines.md", "**It becomes `lost`** after a `kill`, when the machine reports a new boot"
+    ),
     "paused child": Citation(
         "job-rules.md",
         "**`catch_up` limits how many scheduled and child runs wait**, also while a child is paused. With `latest`, "
@@ -227,6 +230,11 @@ EXCEPTIONS = {
         "known-limits.md",
         "A run is missed on all machines while an older rollout of its job continues | You get the alert, but a "
         "machine of that rollout that starts later and succeeds clears the missed run",
+    ),
+    "missed run cleared by a corrected loss": Citation(
+        "known-limits.md",
+        "A run is missed, and then another is lost before its start, but its machine returns in time | You get both "
+        "alerts, but the job needs no attention from that return on, although its next run has yet to end",
     ),
     "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
 }

@@ -147,7 +147,7 @@ class _Check:
             others = [one for one in ended if one not in task.runs]
             failed = task.runs[-1].ended if task.runs else task.due.start
             afterwards = [one for one in others if one.origin != "repeat" and self._work.active(one).end >= failed]
-            if any(one.time >= task.time for one in others):
+            if any(one.time >= task.time or self._is_delayed_past(one, task) for one in others):
                 continue
             if touches_any(moment(status.at), self._timeline.disabled(task.job)):
                 self.verdict.allow("disabled job needs no attention")
@@ -157,6 +157,11 @@ class _Check:
                 self.verdict.allow("failure cleared by an older run")
             else:
                 self._violate("green", task)
+
+    def _is_delayed_past(self, run: Run, task: Task) -> bool:
+        """Whether the jitter of a scheduled run has made it later than a task, although its logical time is earlier."""
+        jitter = max((most or 0 for _, most in self._timeline.values(run.job, "jitter")), default=0)
+        return jitter > 0 and run.origin == "schedule" and task.time <= run.began <= run.time + jitter + SLACK
 
     def _check_quiet(self, job: str) -> None:
         """A job whose tasks have all succeeded on time causes no alert, and never needs attention."""

@@ -51,6 +51,8 @@ def _check_shown(report: JobReport, problem: Problem) -> None:
             continue
         if _is_cleared_by_rollout(report, problem, status.at):
             report.verdict.allow("missed run cleared by an older rollout")
+        elif _is_cleared_by_corrected_loss(report, problem, status.at):
+            report.verdict.allow("missed run cleared by a corrected loss")
         else:
             report.violate("green", problem.task.time, status.text)
 
@@ -62,6 +64,21 @@ def _is_cleared_by_rollout(report: JobReport, problem: Problem, at: float) -> bo
         return False
     steps = (attempt for older in report.tasks if older.time < task.time for attempt in older.attempts)
     return any(one.result == "success" and task.due.start <= one.process.at <= one.process.ended <= at for one in steps)
+
+
+def _is_cleared_by_corrected_loss(report: JobReport, problem: Problem, at: float) -> bool:
+    """Whether a task has started nowhere, its machine has then lost an order, and has since started another run."""
+    losses = [
+        alert.at
+        for alert in report.alerts
+        if (alert.event, alert.status, alert.machine) == ("missed", "lost", problem.machine)
+        and alert.at >= problem.span.start
+    ]
+    if problem.task.legs or not losses:
+        return False
+    return any(
+        attempt.machine == problem.machine and min(losses) <= attempt.process.at <= at for attempt in report.attempts
+    )
 
 
 def _check_no_report(report: JobReport) -> None:

@@ -67,6 +67,12 @@ def _is_killed(waits: Waits, duty: Duty) -> bool:
     return any(duty.task.due.start - SLACK <= at <= duty.wait.end + SLACK for at in kills_of(waits, duty.task))
 
 
+def _is_killed_while_asleep(waits: Waits, duty: Duty) -> bool:
+    """Its machine can have got the order just before it fell asleep, so nobody knows whether it has started."""
+    silences = [silence for machine, silence in waits.stranded[duty] if waits.fleet.sleeps(machine)]
+    return any(touches_any(moment(at), silences) for at in kills_of(waits, duty.task))
+
+
 def _pauses(waits: Waits, duty: Duty) -> list[Span]:
     machines = duty.machines or duty.task.candidates(waits.fleet, duty.due)
     own = _on_machines(duty, [span for one in machines for span in waits.fleet.paused(one)])
@@ -304,7 +310,11 @@ SILENT: Excuses = {
 }
 """The user has asked for these, so they cause no alert."""
 
-OPTIONAL: Excuses = {"not caught up": _is_not_caught_up, "late run replaced": _is_replaced_while_waiting}
+OPTIONAL: Excuses = {
+    "not caught up": _is_not_caught_up,
+    "late run replaced": _is_replaced_while_waiting,
+    "killed while asleep": _is_killed_while_asleep,
+}
 """These may cause an alert."""
 
 REPORTED: Excuses = {

@@ -38,6 +38,7 @@ class Waits:
             self._busy = {task: self._busy_spans(task) for task in tasks}
             for duty in self.all_duties():
                 duty.blocks = [span for one in duty.machines for span in self._blocks(duty, one)]
+                duty.limit = self._limit_after_reboots(duty)
                 unlocked = fleet.decided(end_of_wait(duty.due.end, self.lock_holders(duty.task.job)))
                 duty.free = min((self._free(duty, one) for one in duty.machines), default=unlocked)
             if before == [one.free for one in self.all_duties()]:
@@ -81,6 +82,15 @@ class Waits:
         return max(
             [self.fleet.decided(at), *(self.fleet.reported(one, at) for one in duty.machines if duty.task.is_local)]
         )
+
+    def _limit_after_reboots(self, duty: Duty) -> float:
+        """The time for which a reboot is in the way does not count against the deadline."""
+        limit = self._limit(duty)
+        reboots = [span for machine in duty.machines for span in self._reboots(duty, machine)]
+        for span in sorted(reboots, key=lambda span: span.start):
+            if span.touches(Span(duty.due.start, limit)):
+                limit += span.end - max(span.start, duty.due.start)
+        return limit
 
     def _stranded(self, duty: Duty) -> list[tuple[str, Span]]:
         if duty.task.is_local and duty.kind == "start":
@@ -148,7 +158,12 @@ class Waits:
             spans += [Span(one.end, later.start) for one, later in pairwise(tagged) if one.end < later.start]
         if job.has("reboots"):
             spans += padded((span for one in fleet.names for span in fleet.unreachable(one)), DETECTION)
-        for other in self.tasks:  # "reboot in the way"
+        return spans + self._reboots(duty, machine)
+
+    def _reboots(self, duty: Duty, machine: str) -> list[Span]:
+        """Return when the reboot of a machine that a duty needs can have held it back: "reboot in the way"."""
+        task, job, fleet, spans = duty.task, duty.task.job, self.fleet, []
+        for other in self.tasks:
             if (
                 other.job.has("reboots")
                 and other is not task
