@@ -15,6 +15,7 @@ from tests.released.scenes_errors import (
     queued_manual_run,
     replaced_receiver,
     rolled_back_voter,
+    standalone_retry,
     suspended_job,
 )
 from tests.released.scenes_rounds import manual_failure, moved_loss, recovered_retry, scheduled_rounds
@@ -222,5 +223,5 @@ SCENES = (
     *(taken_name, many_problems, two_parents, past_run, one_shots, ephemeral_records, skipped_rerun),
     *(unstarted_loss, edited_order, scheduled_rounds, recovered_retry, moved_loss, manual_failure),
     *(kept_order, recovery_after_removal, repaired_receiver, repeated_loss),
-    *(suspended_job, crashed_jobs, queued_manual_run, replaced_receiver, rolled_back_voter),
+    *(suspended_job, crashed_jobs, queued_manual_run, replaced_receiver, rolled_back_voter, standalone_retry),
 )

@@ -1,4 +1,4 @@
-"""Scenarios for the rules of protocol 12 about internal errors, queued manual runs, receivers and rollbacks."""
+"""Scenarios for the rules of protocol 12 about internal errors, waiting runs, receivers and rollbacks."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from tests.faults.injection import CAUSE, MARKED, failing
 from tests.simulation.combinations import whole_log
 from tests.simulation.rollback_scenes import EVERY_MINUTE, Home
 from tests.simulation.scenes import led, put, recover, run_now
+from tests.simulation.standalone_scenes import retry_after_shutdown
 from tests.unit.core.desk import Desk
 from tests.unit.core.leader.error_lab import EVERY_10_S, NEVER, WAITING, edit, run_until, started
 from tests.unit.core.samples import receiver
@@ -66,6 +67,11 @@ def queued_manual_run():
     desk.finish()
     desk.advance(2)
     return _log_of(desk)
+
+
+def standalone_retry():
+    """The retry of a standalone job starts after a boot, beside the job's run on another machine."""
+    return whole_log(led(retry_after_shutdown().world))
 
 
 def replaced_receiver():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from meshcron.domain.suspensions import Suspension
 from meshcron.formats import entries
 from meshcron.formats.protocol import PROTOCOL, Change
@@ -13,7 +15,7 @@ LOGS = logs_of("protocol-12")
 
 def test_each_change_of_protocol_12_has_a_sample():
     changes = {name for name, protocol in vars(Change).items() if protocol == 12}
-    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS", "ROLLBACKS"}
+    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS", "ROLLBACKS", "STANDALONE_RETRIES"}
     kinds = {entries.JobSuspended, entries.JobResumed, entries.RollbackFound}
     assert added_by(12) == (kinds, {(entries.ResourcePut, "has_new_connection")})
     logged = [entry for steps in LOGS.values() for entry in decoded(steps)]
@@ -34,7 +36,10 @@ def test_each_kind_of_suspension_is_stored():
     assert kinds == {"suspended", "disabled", "stopped"}
 
 
-def test_a_queued_manual_run_has_its_recorded_rows_only_with_its_change(monkeypatch):
-    steps = LOGS["queued_manual_run"]
-    monkeypatch.setattr(Change, "QUEUED_MANUAL_RUNS", PROTOCOL + 1)
+@pytest.mark.parametrize(
+    ("scene", "change"), [("queued_manual_run", "QUEUED_MANUAL_RUNS"), ("standalone_retry", "STANDALONE_RETRIES")]
+)
+def test_a_scene_has_its_recorded_rows_only_with_its_change(monkeypatch, scene, change):
+    steps = LOGS[scene]
+    monkeypatch.setattr(Change, change, PROTOCOL + 1)
     assert effects(decoded(steps))[1] != [rows for _, rows in steps]

@@ -197,3 +197,22 @@ class Site:
 def is_gapless(ticks: list[int], step: int = 1) -> bool:
     """Whether there are ticks, and each follows the one before."""
     return bool(ticks) and ticks == list(range(ticks[0], ticks[-1] + 1, step))
+
+
+def retry_after_shutdown() -> Site:
+    """A holder shuts down during a retry of a job with `forbid`, and is back while the job still runs elsewhere."""
+    site = Site(workers=2)
+
+    def fails(host: Host) -> bool:
+        is_first_attempt = host is site.worker and not site.ticks(uid, host)
+        site.lasts = 0.01 if is_first_attempt else 50
+        return is_first_attempt
+
+    site.fails = fails
+    uid = site.add(schedule=every(60), concurrency="forbid", retries=2, retry_delay_us=SECOND_US)
+    site.run_to(5, of=60)
+    site.worker.shut_down()
+    site.run(12)
+    site.worker.start()
+    site.run(15)
+    return site

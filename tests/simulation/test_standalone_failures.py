@@ -14,7 +14,7 @@ from meshcron.errors import Conflict
 from meshcron.formats import messages
 from tests.simulation.host import Host
 from tests.simulation.scenes import led, recover, run_now
-from tests.simulation.standalone_scenes import Site, every, is_gapless
+from tests.simulation.standalone_scenes import Site, every, is_gapless, retry_after_shutdown
 
 pytestmark = pytest.mark.usefixtures("prompt_recoveries")
 
@@ -275,6 +275,11 @@ def test_a_retry_does_not_wait_for_a_run_on_another_machine() -> None:
     uid = site.add(schedule=every(60), concurrency="forbid", retries=1, retry_delay_us=2 * SECOND_US)
     site.run_to(5, of=60)
     assert [(one.attempt, one.code) for one in site.starts if one.machine == site.worker.name] == [(1, 1), (2, 0)]
+
+
+def test_a_retry_after_a_shutdown_does_not_wait_for_a_run_on_another_machine() -> None:
+    site = retry_after_shutdown()
+    assert [start.attempt for start in site.starts if start.machine == site.worker.name] == [1, 2, 3]
 
 
 # 6. A new node id and no mark

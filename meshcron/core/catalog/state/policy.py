@@ -113,6 +113,8 @@ def overlaps(state: State, job_state: JobState, run: WaitingRun) -> bool:
     """
     if job_state.job.concurrency == "allow":
         return False
+    if job_state.job.standalone and run.attempt > 1 and state.protocol >= Change.STANDALONE_RETRIES:
+        return blocks_retry(state, job_state, run)
     other_rollout = not run.is_rollout_step and state.rollouts.get(job_state.uid, set()) - {run.run_id}
     return bool(other_rollout) or has_other_run(state, job_state, run.run_id)
 
