@@ -909,7 +909,7 @@ MUTATIONS = (
         "if self.cluster:",
         "if False:",
         formation.test_a_worker_accepts_orders_from_a_reinstalled_cluster,
-        "no order is obeyed",
+        "^48: no rollback",
     ),
     Mutation(
         "a hand-over holds down",
