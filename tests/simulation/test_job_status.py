@@ -156,6 +156,17 @@ def test_the_alert_for_a_tick_lost_in_a_cluster_recovery_says_that_it_may_have_r
     assert (site.job(uid).last_status, status_of(site, uid).result) == ("lost", "lost")
 
 
+def test_the_alert_says_that_a_job_may_have_run_if_its_machine_was_cut_off_just_before_the_start():
+    """The machine has the order, so it starts the run. A user who reads "did not run" would start it a second time."""
+    site = Site()
+    site.add_receiver()
+    uid = put(site.world, "job", "0 */5 * * * *", tags=WORKERS)
+    site.run_to(-1, of=300)
+    site.cut_off(240)
+    assert (len(site.starts), [record.status for record in site.records(uid)]) == (1, [Status.LOST])
+    assert [headline(notice) for notice in notices(site) if notice.job] == ["job may have run on host1"]
+
+
 def test_an_alert_says_that_a_standalone_job_may_have_run_if_its_machine_was_removed_in_a_recovery():
     site = Site(voters=2, workers=0)
     site.add_receiver()

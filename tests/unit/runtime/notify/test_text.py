@@ -121,6 +121,19 @@ def test_the_headline_names_the_job_the_event_and_the_machine(event: EventType, 
     assert headline(replace(FAILED, event=event, status=status)) == expected
 
 
+@pytest.mark.parametrize(
+    ("reason", "expected"),
+    [
+        ("its agent is gone", "backup may have run on db1"),
+        ("its agent was removed", "backup may have run on db1"),
+        ("no ping within 30 min", "backup did not run on db1"),
+    ],
+)
+def test_a_run_that_was_lost_before_its_start_was_reported_may_have_run(reason: str, expected: str) -> None:
+    """The missing ping of a monitor is the exception."""
+    assert headline(replace(FAILED, event="missed", status="lost", reason=reason)) == expected
+
+
 def test_a_test_notification_names_its_sender() -> None:
     """Every agent that can become the leader sends its own test notification, so the recipient must be able to tell
     them apart."""
