@@ -39,7 +39,10 @@ RESTART_SECONDS = 30.0
 RETRY_SECONDS = 0.2
 """The interval between retries, and between polls for new output."""
 
-TRANSIENT_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
+NO_LEADER_CODES = frozenset({"no_leader", "not_leader"})
+"""The errors after which nothing was changed. An earlier attempt of the same write may still have been applied."""
+
+TRANSIENT_CODES = NO_LEADER_CODES | {"outcome_unknown"}
 """The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
 GATEWAY_STATUSES = frozenset({502, 503, 504})
@@ -153,6 +156,7 @@ class Client:
             sent["Content-Type"] = "application/json"
             content = _encoded(body)
         deadline = time.monotonic() + (LEADER_WAIT_SECONDS if wait_for_leader else 0.0)
+        may_be_applied = False
         while True:
             response = self._send(method, _target(path, query), content, sent)
             try:
@@ -160,8 +164,12 @@ class Client:
             except ApiFailure as error:
                 if error.code == "too_large" and isinstance(body, dict) and body:
                     raise failures.naming(error, largest_field(body)) from None
-                if error.code not in TRANSIENT_CODES or time.monotonic() > deadline:
+                is_overdue = time.monotonic() > deadline
+                if is_overdue and may_be_applied and error.code in NO_LEADER_CODES:
+                    raise failures.unconfirmed_write(error.status) from None
+                if error.code not in TRANSIENT_CODES or is_overdue:
                     raise
+                may_be_applied |= method != "GET" and error.code == "outcome_unknown"
             finally:
                 response.close()
             time.sleep(RETRY_SECONDS)

@@ -92,6 +92,13 @@ def naming(failure: ApiFailure, name: str) -> ApiFailure:
     return ApiFailure(f"{name}: is too large to send: the request {found[1]}", "", failure.status, failure.code)
 
 
+def unconfirmed_write(status: int) -> ApiFailure:
+    """The error for a write whose outcome stays unknown, because its retries found no leader."""
+    reason = "the agent has no leader, but the request may have taken effect, or may still do so"
+    next_step = "check that after the agent has reconnected, before you repeat the command"
+    return ApiFailure(reason, next_step, status, errors.OutcomeUnknown.code)
+
+
 def from_error(error: errors.MeshcronError) -> Failure:
     """An error raised in this process (a schedule explained offline, a start refused) as a Failure."""
     if isinstance(error, errors.NotFound):

@@ -9,6 +9,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -161,6 +162,33 @@ def test_cli_exits_with_code_4_if_no_leader_appears_in_time(
     assert raised.value.exit_code == 4
     with pytest.raises(ApiFailure):
         client.get(url_path("jobs"), wait_for_leader=False)
+
+
+@pytest.mark.parametrize(
+    ("first_code", "expected"),
+    [
+        ("no_leader", 'no leader; "meshcron doctor" finds the cause'),
+        (
+            "outcome_unknown",
+            (
+                "the agent has no leader, but the request may have taken effect, or may still do so; "
+                "check that after the agent has reconnected, before you repeat the command"
+            ),
+        ),
+    ],
+)
+def test_a_retry_without_a_leader_does_not_hide_that_the_write_may_be_applied(
+    agent: Any, client: Client, monkeypatch: pytest.MonkeyPatch, first_code: str, expected: str
+) -> None:
+    """The next command has a new Idempotency-Key, so a user who tries again would start a second run."""
+    clock = SimpleNamespace(
+        monotonic=lambda: len(agent.requests) * module.LEADER_WAIT_SECONDS, sleep=lambda _seconds: None
+    )
+    monkeypatch.setattr(module, "time", clock)
+    agent.will_respond("POST", "/v1/jobs/backup/run", refused(503, first_code), refused(503, "no_leader", "no leader"))
+    with pytest.raises(ApiFailure) as raised:
+        client.call("POST", url_path("jobs", "backup", "run"))
+    assert (str(raised.value), raised.value.exit_code, len(agent.requests)) == (expected, 4, 2)
 
 
 @pytest.mark.parametrize("status", [502, 503, 504])
