@@ -159,7 +159,9 @@ class IsLeaderHandler(Handler):
             member.leader and member.node_id == settings.node_id
             for member in self.context.service.cluster.member_views()
         ):
-            raise NotFound("leader", settings.agent)
+            raise NotFound(
+                "leader", settings.agent, "this agent does not lead, and GET /v1/leader names the one that does"
+            )
         return {"leader": True}
 
 

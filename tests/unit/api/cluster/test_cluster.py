@@ -52,6 +52,7 @@ def test_the_isleader_route_returns_200_on_the_leader_and_404_on_other_agents(
     assert admin("GET", "/v1/isleader").status == 200
     cluster.leader = "agent2"
     assert admin("GET", "/v1/isleader").status == 404
+    assert b"this agent does not lead" in admin("GET", "/v1/isleader").body
     cluster.no_leader()
     assert admin("GET", "/v1/isleader").status == 404
 
