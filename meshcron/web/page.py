@@ -64,6 +64,9 @@ TITLES = MappingProxyType(
 )
 """The headline of an error page by status. Other statuses get a general headline."""
 
+NO_LEADER_HINT = "go back, and submit the form again when there is a leader. Until then, the page hides the form."
+"""The advice after an action without a leader. The form returns with its input (static/drafts.js)."""
+
 
 class MenuEntry(NamedTuple):
     """An entry of the menu."""
@@ -307,7 +310,10 @@ class Page(Handler):
             if name != "WWW-Authenticate":  # a browser would ask for a password
                 self.set_header(name, value)
         headline = TITLES.get(HTTPStatus(status), "The request failed")
-        self.show_page("error.html", headline, message=failure.error["message"], hint=failure.error["hint"])
+        hint = failure.error["hint"]
+        if isinstance(error, NoLeader) and self.request.method == "POST":
+            hint = hint or NO_LEADER_HINT
+        self.show_page("error.html", headline, message=failure.error["message"], hint=hint)
 
     def _relay(self, response: ForwardedResponse) -> None:
         """Relays another agent's response. JSON means that it is unavailable, or too old to have this page."""

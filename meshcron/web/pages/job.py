@@ -75,6 +75,7 @@ class JobPage(Page):
         paused, usual, status = of_job(job), usual_us(runs), statuses.compute(attributes)
         problems = await problems_of(service, attributes, status, times.now_us)
         failed = problems.failure and problems.failure.run
+        has_leader = bool(service.cluster.agent_view().leader)
         self.show_page(
             "job.html",
             job.name,
@@ -100,7 +101,7 @@ class JobPage(Page):
             rounds=service.schedules.rounds(job),
             conditions=chain.CONDITIONS,
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
-            place=where.found(job, service.cluster.member_views()),
+            place=where.found(job, service.cluster.member_views(), has_leader=has_leader),
             machines=allowed_machines(service, self.caller, job),
             run_with=self.form() if run_error else {},
             run_error=message(run_error, "env") if run_error else "",

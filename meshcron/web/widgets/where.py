@@ -22,21 +22,24 @@ def wanted(job: Job) -> str:
     return machines_column(job.tags or {}, is_monitor=job.is_monitor, on_parent=parent, container=job.container)
 
 
-def available(members: Sequence[MemberView], *, is_standalone: bool = False) -> list[MemberView]:
-    """The members, with a sleeping one as online, because a run waits for it. A standalone job needs none online."""
+def available(members: Sequence[MemberView], *, with_offline: bool = False) -> list[MemberView]:
+    """The members, with a sleeping one as online, because a run waits for it. `with_offline` counts all as online."""
     return [
-        replace(member, status=ALIVE) if member.is_asleep or (is_standalone and member.status == FAILED) else member
+        replace(member, status=ALIVE) if member.is_asleep or (with_offline and member.status == FAILED) else member
         for member in members
     ]
 
 
-def found(job: Job, members: Sequence[MemberView]) -> str:
-    """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: no machine is online`."""
+def found(job: Job, members: Sequence[MemberView], *, has_leader: bool = True) -> str:
+    """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: no machine is online`.
+
+    A standalone job needs no machine online. Without a leader, this agent may be the one that is cut off.
+    """
     if job.is_monitor:
         return "outside the cluster"
     if job.on_parent and job.parent_jobs:
         return f"on the machines where {job.parent_jobs[0]} ran"
-    members = available(members, is_standalone=job.standalone)
+    members = available(members, with_offline=job.standalone or not has_leader)
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)
