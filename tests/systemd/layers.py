@@ -61,6 +61,7 @@ def download(root, packages, installed=None):
         "Dir::Cache::archives": root / "debs",
         "Dir::Cache::pkgcache": "",
         "Dir::Cache::srcpkgcache": "",
+        "Debug::NoLocking": "true",  # two layers may be built at once, and both only read the status file
     }
     apt = ["apt-get", "-qq", "--download-only", "--no-install-recommends"]
     subprocess.run([*apt, *(f"-o{name}={value}" for name, value in options.items()), "install", *packages], check=True)
