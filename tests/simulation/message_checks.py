@@ -72,10 +72,19 @@ class MessageChecks:
             return
         if any(host.node_id == leader and SOMETIMES_OFFLINE in host.facts for host in self._world.hosts):
             return
+        if len(agent.ledger.voters) == 2 and self._is_closed_to_other_voter(agent, leader):
+            return
         at_us, last_us = agent.state.hand_over[0], self.taken_over.get(agent.cluster, -HOLD_DOWN_MAX_US)
         assert at_us, "15: an heir is told, and nothing was decided"
         assert at_us >= last_us + members.HOLD_DOWN_US, "15: heirs are told twice within a hold-down"
         self.taken_over[agent.cluster] = at_us
+
+    @staticmethod
+    def _is_closed_to_other_voter(agent: Agent, leader: str) -> bool:
+        """Whether the other voter reports that it cannot connect to the leader, which must not keep the last vote."""
+        (other,) = agent.ledger.voters - {leader}
+        beat = agent.ring.beat_of(other)
+        return beat is not None and leader in (beat.indirect or ())
 
     def _vote(self, source: Host, term: int, to: str) -> None:
         assert source.is_up

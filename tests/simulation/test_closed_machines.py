@@ -8,11 +8,15 @@ import pytest
 
 from meshcron.core import effects
 from meshcron.core.alerts import no_quorum
+from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
+from meshcron.formats.ledger_messages import TakeOver
 from meshcron.formats.messages import RosterNews
 from meshcron.runtime.status import MAY_BE_BLOCKED
 from meshcron.service.cluster_views import ALIVE, FAILED
-from tests.simulation.scenes import OPS, add_receiver, formed_cluster, put, run_now, standing
+from tests.simulation import firewalls
+from tests.simulation.cluster import Cluster
+from tests.simulation.scenes import OPS, add_receiver, ask, formed_cluster, led, put, run_now, standing, voters_are
 
 
 @pytest.fixture
@@ -121,3 +125,33 @@ def test_a_new_machine_names_the_firewall_if_it_cannot_reach_the_only_voter(is_g
     new.start()
     world.run_for(35)
     assert standing(new).why_no_writes().endswith(MAY_BE_BLOCKED)
+
+
+def three_voters(closed):
+    """Return a cluster whose first machine leads. The machines at the positions `closed` accept no connections."""
+    world = Cluster(1)
+    hosts = [world.add(priority=priority) for priority in (200, 100, 100)]
+    for host in hosts:
+        host.start()
+    voters_are(world, 3)
+    firewalls.block(world, firewalls.inbound(world, [hosts[position] for position in closed]))
+    world.run_for(15)
+    assert world.run_until(lambda: world.leader() is hosts[0], 400)
+    return world
+
+
+@pytest.mark.parametrize(("closed", "last_voter"), [((), 0), ((0,), 1), ((1,), 0)], ids=str)
+def test_the_last_vote_stays_with_a_machine_that_accepts_connections(closed, last_voter):
+    """No machine could join a cluster whose only voter is closed."""
+    world = three_voters(closed)
+    ask(world, commands.RemoveMember(world.hosts[2].node_id))
+    world.run_for(20)
+    assert led(world).agent.ledger.voters == {world.hosts[last_voter].node_id}
+
+
+def test_a_closed_leader_keeps_the_last_vote_if_the_other_voter_does_not_take_over():
+    world = three_voters(closed=[0])
+    world.hold = lambda _sender, _receiver, message: isinstance(message, TakeOver)
+    ask(world, commands.RemoveMember(world.hosts[2].node_id))
+    world.run_for(20)
+    assert led(world).agent.ledger.voters == {world.hosts[0].node_id}
