@@ -21,6 +21,7 @@ from meshcron.pacing import paced
 from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.service.actions.crontab_exit_codes import ExitCodes, corrections
 from meshcron.service.actions.jobs import NO_JOB, save_job
+from meshcron.service.actions.write_series import WriteSeries
 from meshcron.service.caller import Caller
 from meshcron.service.job_cache import JobCache
 from meshcron.service.job_metadata import with_source
@@ -176,7 +177,10 @@ class ImportPlan:
 
     async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
         """Store the new jobs, disabled. Returns the plan as it was carried out."""
-        return [await self._store(planned, planned.job, caller) if planned.job else planned for planned in lines]
+        series, stored = WriteSeries(), list[Planned]()
+        for planned in lines:
+            stored += await series.write(self._store(planned, planned.job, caller)) if planned.job else [planned]
+        return stored
 
     async def _store(self, planned: Planned, job: Job, caller: Caller) -> Planned:
         try:

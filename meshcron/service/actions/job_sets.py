@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Literal
 
@@ -13,6 +12,7 @@ from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule
 from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
+from meshcron.service.actions.write_series import WriteSeries
 from meshcron.service.advice.parent_edits import ParentEdits
 from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import with_source
@@ -189,12 +189,13 @@ async def apply_jobs(service: Service, caller: Caller, jobs: JobSet, prune: Coll
         await save_job(service, caller, wanted.job, stored, if_revision=wanted.revision, from_file=True)
 
     jobs.raise_first_error()
+    series = WriteSeries()
     for group in jobs.changed():
-        await asyncio.gather(*map(store, group))
+        await series.write(*map(store, group))
     left = set(prune)
     while left:
         ready = [name for name in left if left.isdisjoint(service.job(name).dependents)] or list(left)
-        await asyncio.gather(*(delete_job(service, caller, name) for name in ready))
+        await series.write(*(delete_job(service, caller, name) for name in ready))
         left -= set(ready)
 
 
@@ -205,9 +206,10 @@ async def restore_jobs(service: Service, caller: Caller, jobs: JobSet) -> None:
         stored = service.find_job(wanted.job.name)
         await save_job(service, caller, wanted.job, stored.job if stored else None, from_file=True)
 
+    series = WriteSeries()
     for group in jobs.changed():
         for at in range(0, len(group), CONCURRENT_WRITES):
-            await asyncio.gather(*map(store, group[at : at + CONCURRENT_WRITES]))
+            await series.write(*map(store, group[at : at + CONCURRENT_WRITES]))
 
 
 def _job_error(at: int, body: JsonObject, error: InvalidRequest) -> JobMistake:
