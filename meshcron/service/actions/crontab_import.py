@@ -177,10 +177,14 @@ class ImportPlan:
 
     async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
         """Store the new jobs, disabled. Returns the plan as it was carried out."""
-        series, stored = WriteSeries(), list[Planned]()
+        series = WriteSeries()
+        carried_out: list[Planned] = []
         for planned in lines:
-            stored += await series.write(self._store(planned, planned.job, caller)) if planned.job else [planned]
-        return stored
+            if planned.job:
+                carried_out += await series.write(self._store(planned, planned.job, caller))
+            else:
+                carried_out.append(planned)
+        return carried_out
 
     async def _store(self, planned: Planned, job: Job, caller: Caller) -> Planned:
         try:
