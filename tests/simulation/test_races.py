@@ -15,7 +15,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status, Token
-from meshcron.errors import Conflict, UnknownJob
+from meshcron.errors import Conflict, OutcomeUnknown, UnknownJob
 from meshcron.formats import entries, messages
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
@@ -352,6 +352,38 @@ def test_a_request_retried_after_a_leader_crash_takes_effect_once() -> None:
     assert isinstance(response, commands.JobResponse), response
     world.run_for(3)
     assert [one.run_id for one in runs_of(world, uid)] == [response.run_id], "a repeated call ran twice"
+    at_end(world)
+
+
+def test_a_leader_that_is_cut_off_between_a_job_and_its_first_run_reports_no_success() -> None:
+    """`run_on_create` takes two log entries, and only the first is committed. The retry with the same key gets the
+    original response from the next leader, which starts the run."""
+    world = formed_cluster(60)
+    old = led(world)
+    job = Job(name="first", schedule="@manually", command="true", tags={"role": "web:1"})
+    create = commands.PutJob(job, run_on_create=True)
+
+    def tap(host: Host, _effect: effects.Effect) -> bool:
+        if host is old and old.agent.state.named("first"):
+            world.split([old], [other for other in world.hosts if other is not old])
+            world.tap = None
+        return False
+
+    world.tap = tap
+    first = world.ask(create, key="key")
+    assert world.run_until(lambda: first in world.answers, 10)
+    assert isinstance(world.answers[first], OutcomeUnknown)
+    assert world.run_until(lambda: world.leader() not in (None, old), 10)
+    world.heal()
+    world.run_for(3)
+    uid = led(world).agent.state.named("first").uid
+    assert not runs_of(world, uid)
+
+    again = world.ask(create, key="key")
+    assert world.run_until(lambda: again in world.answers, 5)
+    assert world.answers[again].created
+    world.run_for(3)
+    assert len(runs_of(world, uid)) == 1
     at_end(world)
 
 

@@ -18,7 +18,15 @@ from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.run_variables import as_of_us
-from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
+from meshcron.errors import (
+    Conflict,
+    InvalidRequest,
+    MeshcronError,
+    NoLeader,
+    NotFound,
+    OutcomeUnknown,
+    PreconditionFailed,
+)
 from meshcron.formats import entries
 
 RETRY_TIMEOUT_US = 4 * SECOND_US
@@ -35,6 +43,18 @@ class WriteRequest(Struct):
     command: commands.Command
     key: str = ""
     asked_boot_us: int = 0
+    stored: Respond | None = None
+    """For the run of `run_on_create`: the response to the request that stored the job. It waits for this run."""
+
+    def response(self, outcome: object) -> Respond:
+        """Return the effect that tells the client the outcome of this request."""
+        if self.stored is None:
+            return Respond(self.call_id, outcome)
+        if isinstance(outcome, commands.JobResponse | Conflict | InvalidRequest | NotFound):
+            return self.stored  # the run is committed, or a rule such as `forbid` has refused it
+        if isinstance(outcome, MeshcronError):
+            outcome = OutcomeUnknown("the job is stored, but the leader could not confirm its run")
+        return Respond(self.stored.call_id, outcome)
 
 
 class WriteRequests:
@@ -60,18 +80,18 @@ class WriteRequests:
     def end(self, turn: Turn) -> None:
         """Fail all outstanding requests when the term ends. Those already in the log may or may not take effect."""
         for call in self._in_log.values():
-            turn.at_once(Respond(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
+            turn.at_once(call.response(OutcomeUnknown("the leader changed; the write may still take effect")))
         for call in self._again:
-            turn.at_once(Respond(call.call_id, NoLeader("this agent is no longer the leader")))
+            turn.at_once(call.response(NoLeader("this agent is no longer the leader")))
 
     def propose(self, call: WriteRequest, turn: Turn) -> None:
         """Propose a request's command as log entries, or respond with an error. Call only after the term's first entry
         is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
-            turn.at_once(Respond(call.call_id, NoLeader("the leader is not ready yet; try again")))
+            turn.at_once(call.response(NoLeader("the leader is not ready yet; try again")))
             return
         if self._state.dissolved:
-            turn.at_once(Respond(call.call_id, NoLeader("this cluster is merging into another one; try again")))
+            turn.at_once(call.response(NoLeader("this cluster is merging into another one; try again")))
             return
         call.asked_boot_us = call.asked_boot_us or turn.now.boot_us
         once = entries.Once(call.key, self._clock.cluster_us(turn.now)) if call.key else None
@@ -95,12 +115,12 @@ class WriteRequests:
             # Nothing has changed yet, so even a bug fails only this request. The API logs its traceback.
             if not (isinstance(error, MeshcronError) or self._contains_errors):
                 raise
-            turn.after_writes(Respond(call.call_id, error))
+            turn.after_writes(call.response(error))
             return
         try:
             index = self._ledger.propose_all(self._upgrades.prepare(wanted, turn.now), turn)
         except MeshcronError as refused:
-            turn.after_writes(Respond(call.call_id, refused))
+            turn.after_writes(call.response(refused))
             return
         for entry in wanted:
             self._proposals.on_entry_proposed(entry)
@@ -128,7 +148,7 @@ class WriteRequests:
     def _defer(self, call: WriteRequest, turn: Turn) -> None:
         """Queue a request to be retried after the next applied entry, or fail it if RETRY_TIMEOUT_US has passed."""
         if turn.now.boot_us - call.asked_boot_us > RETRY_TIMEOUT_US:
-            turn.after_writes(Respond(call.call_id, NoLeader("the job is being scheduled; try again")))
+            turn.after_writes(call.response(NoLeader("the job is being scheduled; try again")))
         else:
             self._again.append(call)
 
@@ -148,13 +168,15 @@ class WriteRequests:
         self._respond(call, outcome, turn)
 
     def _respond(self, call: WriteRequest, outcome: object, turn: Turn) -> None:
-        """Send the response to a request, and start the job's first run if the request has `run_on_create`.
+        """Send the response to a request. If it has `run_on_create`, propose the run, which sends the response later.
 
         A request that is repeated with the same idempotency key also asks for the run, because the previous leader may
         have failed after storing the job and before starting the run.
         """
-        turn.after_writes(Respond(call.call_id, outcome))
-        put = call.command
+        response, put = call.response(outcome), call.command
         if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobResponse):
+            run = commands.RunJob(put.job.name, actor=put.actor)
             key = f"{call.key}+run" if call.key else ""
-            self.propose(WriteRequest(f"{call.call_id}+run", commands.RunJob(put.job.name, actor=put.actor), key), turn)
+            self.propose(WriteRequest(f"{call.call_id}+run", run, key, stored=response), turn)
+        else:
+            turn.after_writes(response)

@@ -211,9 +211,17 @@ def test_the_response_to_disabling_a_job_lists_its_unfinished_executions(lab: La
 
 
 def test_creating_a_job_with_the_run_on_create_option_starts_one_manual_run(lab: Lab) -> None:
-    lab.ask(commands.PutJob(Job(name="job", schedule="@daily", command="true"), run_on_create=True))
+    assert lab.ask(commands.PutJob(Job(name="job", schedule="@daily", command="true"), run_on_create=True)).created
     assert lab.only().trigger == "manual"
     assert len(lab.launches) == 1
+
+
+def test_a_job_is_saved_although_its_concurrency_refuses_the_run_on_create(lab: Lab) -> None:
+    lab.put(schedule="@daily", concurrency="forbid")
+    running = lab.run()
+    job = Job(name="job", schedule="@daily", command="false", concurrency="forbid")
+    assert lab.ask(commands.PutJob(job, run_on_create=True)).view.job.command == "false"
+    assert lab.only().run_id == running
 
 
 # ---- DeleteJob, ClearHistory, tokens
