@@ -22,6 +22,7 @@ from unittest.mock import Mock, patch
 
 from meshcron import systemd
 from meshcron.cli.machine.boot import control, supervisor
+from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Instant
@@ -30,10 +31,12 @@ from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.runtime import crashes, volume
 from meshcron.runtime.credentials import new_key, write_private
+from meshcron.runtime.processes import detached
 from meshcron.runtime.processes.container.inside import Inside
 from meshcron.runtime.processes.host import boot
 from meshcron.runtime.processes.host.table import ProcessStat
-from meshcron.runtime.recovery import marker
+from meshcron.runtime.processes.sender import submit
+from meshcron.runtime.recovery import marker, newer_jobs, quarantine
 from meshcron.runtime.reminders import watch
 from meshcron.runtime.reminders.schedule import ReminderSchedule
 from meshcron.store.files import directory
@@ -43,11 +46,14 @@ from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_f
 from tests.released.releases import OUTDATED
 from tests.released.sample import (
     BOOT_ID,
+    DETACHED,
     FLAGS,
     LOW_DISK,
     MONDAY,
     SECRET,
     SLEPT_SECONDS,
+    SUBMISSION,
+    SUSPECT,
     THURSDAY,
     TUESDAY,
     VOLUME,
@@ -158,6 +164,7 @@ def record(target: Path, work: Path) -> None:
             file.write_text(file.read_text().replace(boot.BOOT_ID.read_text().strip(), BOOT_ID))
     _write_small_files(sample)
     _write_neglected_files(sample / "neglected")
+    _write_fault_files(sample / "faulty", State.load(load(shutil.copytree(sample / "data", work / "copy"))))
     with tarfile.open(target / f"data-{RELEASE}.tar.xz", "w:xz") as archive:
         for file in sorted(sample.iterdir()):
             archive.add(file, file.name)
@@ -441,6 +448,26 @@ def _write_neglected_files(data_dir: Path) -> None:
     for hour in range(6):
         crashes.Crashes(data_dir, BOOT_ID).record_start(Instant(hour * HOUR_US, hour * HOUR_US))
     marker.mark_retired(data_dir, Mock(is_retired=True))
+
+
+def _write_fault_files(data_dir: Path, state: State) -> None:
+    """Let the product write the files of a crash on one job, a stopped run, an open request and a rollback."""
+    data_dir.mkdir()
+    series = crashes.Crashes(data_dir, BOOT_ID)
+    for _ in range(2):
+        series.record_suspect(SUSPECT, RELEASE)
+
+    with patch.multiple(detached, _has_left=Mock(return_value=True), _monotonic_us=Mock(return_value=1)):
+        detached.DetachedProcesses(200, data_dir / "stop").add(frozenset({DETACHED}))
+
+    senders = Mock(current=Mock(pid=SUBMISSION.sender_pid))
+    with (data_dir / "status").open("wb") as status, patch.object(submit, "_boot_ticks", return_value=SUBMISSION.start):
+        submit._enqueue(senders, "execution", status.fileno(), ())
+
+    rolled_back = data_dir / "rolled-back"
+    rolled_back.mkdir()
+    newer_jobs.save(rolled_back, state)
+    quarantine.make_room(rolled_back, "the only voter was rolled back")
 
 
 def main() -> None:

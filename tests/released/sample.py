@@ -23,9 +23,12 @@ from msgspec.structs import FieldInfo, fields
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
+from meshcron.domain.suspensions import Suspect
 from meshcron.formats.entries import Entry, encode
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, PendingRow
+from meshcron.runtime.processes.host.table import ProcessStat
+from meshcron.runtime.processes.trampoline import Submission
 from meshcron.runtime.reminders.schedule import LastingProblem
 from meshcron.store.files import directory
 from meshcron.store.tables import Tables
@@ -68,6 +71,15 @@ BOOT_ID = str(UUID(int=0))
 
 LOW_DISK = LastingProblem("two", "disk", "the disk is almost full")
 """The problem in the sample of `reminders.json`, since 0.8.0. It began at time 0, and was sent a day later."""
+
+SUSPECT = Suspect(name="backup", uid=10, revision=12, fingerprint="0123456789abcdef", cause="ValueError: on purpose")
+"""The job that has crashed an agent twice in the sample of `crashes.json`, since 0.9.0."""
+
+DETACHED = ProcessStat(201, "S", 200, 201, 5001)
+"""The process in the sample of a stop mark, since 0.9.0."""
+
+SUBMISSION = Submission(300, 6000)
+"""The sender in the sample of a status file, since 0.9.0."""
 
 
 Step = tuple[str, list[str]]
