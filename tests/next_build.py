@@ -44,8 +44,8 @@ _decoder: msgspec.json.Decoder[Entry] = msgspec.json.Decoder(KINDS)
 NEXT = ProtocolSchema(
     PROTOCOL_SCHEMA.protocol + 1,
     _decoder.decode,
-    kinds={**PROTOCOL_SCHEMA.kinds, Remark: PROTOCOL_SCHEMA.protocol + 1},
-    fields={**PROTOCOL_SCHEMA.fields, SignedNoop: {"signed": PROTOCOL_SCHEMA.protocol + 1}},
+    new_kinds={Remark},
+    new_fields={SignedNoop: ["signed"]},
 )
 
 

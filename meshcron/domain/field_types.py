@@ -127,8 +127,8 @@ class Field(Struct, frozen=True):
     """The only description: `--help`, the web form, OpenAPI and the reference all show it."""
     option: str = ""
     """The option of `add` and `set` with its aliases and argument: `--tz --timezone ZONE`, `--shell/--no-shell`."""
-    protocol: int = 1
-    """The protocol version that added the field (formats/protocol.py)."""
+    is_new: bool = False
+    """True if the last release lacks the field, so that it needs PROTOCOL (formats/protocol.py)."""
     unset: str = ""
     """What the default means, if its value does not say so: `no limit`."""
     stored_as: str = ""

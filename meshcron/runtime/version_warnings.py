@@ -9,7 +9,7 @@ from meshcron.domain.model import Instant
 
 def held_back(agent: Agent, now: Instant) -> str:
     """Return a warning about the members that hold the protocol back, or "". Refused members have their own warning."""
-    shared, newest = agent.shared, agent.shared.settings.protocol_schema.unasked
+    shared, newest = agent.shared, agent.shared.settings.protocol_schema.protocol
     if agent.protocol >= newest or not agent.is_replica:  # only replicas store the members' versions
         return ""
     members = sorted(agent.roster(), key=lambda member: member.name)

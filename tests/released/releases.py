@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import environment
 from tests.integration.mesh.real_cluster import MeshAgent
 
@@ -178,7 +178,7 @@ LAST_RELEASE = RELEASES[-1]
 CI_RELEASE = R_C02FFA9B
 """The release with which CI runs the long tests. Its older protocol makes them cover a real upgrade."""
 
-OUTDATED = [one for one in RELEASES if one.protocol < UNASKED]
+OUTDATED = [one for one in RELEASES if one.protocol < PROTOCOL]
 """The releases that hold the protocol back, and that a cluster of the current build refuses."""
 
 

@@ -13,7 +13,6 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, History, Job, Member, Resource, Status
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
-from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.status import AgentInfo, AgentStatus
 from tests.simulation.cluster import Cluster
@@ -35,9 +34,9 @@ STOPPED_SECONDS = 1.3
 """The fail-over target when the leader is frozen. No connection closes, so the voters must wait for a timeout."""
 
 
-def formed_cluster(seed: int, hosts: int = 3, *, on_etcd: bool = False, unasked: int = UNASKED, **more: Any) -> Cluster:
+def formed_cluster(seed: int, hosts: int = 3, *, on_etcd: bool = False, **more: Any) -> Cluster:
     """Return an idle cluster that has its full number of voters. Host n has the tag at=n."""
-    world = Cluster(seed, on_etcd=on_etcd, unasked=unasked)
+    world = Cluster(seed, on_etcd=on_etcd)
     for at in range(hosts):
         world.add({"role": "web", "at": str(at)}, **more)
     for host in world.hosts:

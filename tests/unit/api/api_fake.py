@@ -74,7 +74,7 @@ from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, Preco
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.containers import MachineContainers
 from meshcron.formats.pending import WaitingRun
-from meshcron.formats.protocol import PROTOCOL, Change
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import LogPosition
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.admin.credentials import token_hash
@@ -129,7 +129,7 @@ class FakeCluster(FakeNotifications):
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
         self.waits: dict[int, dict[str, str]] = {}
         """Why the runs of a job wait, by its uid and by run."""
-        self._protocol = PROTOCOL
+        self.protocol = PROTOCOL
         self.protocols: dict[str, int] = {}
         """The protocols of older members, by name. A cluster with such members has an older `protocol` too."""
         self.lock_holders: dict[str, str] = {}
@@ -186,17 +186,6 @@ class FakeCluster(FakeNotifications):
             self.add_token(role, SECRETS[role], role)
 
     # ---- Test setup ----
-
-    @property
-    def protocol(self) -> int:
-        """The protocol that the cluster uses. Before 6, there are no health records: statuses come from the history."""
-        return self._protocol
-
-    @protocol.setter
-    def protocol(self, protocol: int) -> None:
-        self._protocol = protocol
-        if protocol < Change.HEALTH:
-            self.health = HealthStates()
 
     def add_token(self, name: str, secret: str, role: Role, **more: Any) -> Token:
         token = Token(id=f"id-{name}", name=name, role=role, sha256=token_hash(secret), created_wall_us=NOW_US, **more)

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
@@ -23,7 +22,6 @@ from meshcron.domain.suspensions import Suspect
 from meshcron.formats import rows
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.messages import Message
-from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
 
@@ -37,11 +35,7 @@ TURN_US = 20
 class Lab:
     """One agent in virtual time. By default, its disk writes at once, and processes run until the test ends them."""
 
-    def __init__(
-        self, *, slots: int = 64, tags: dict[str, str] | None = None, disk: Disk | None = None, unasked: int = UNASKED
-    ) -> None:
-        """`unasked` is the protocol that the first job enables. A lower one simulates a cluster of an old release."""
-        self.schema = replace(PROTOCOL_SCHEMA, unasked=unasked)
+    def __init__(self, *, slots: int = 64, tags: dict[str, str] | None = None, disk: Disk | None = None) -> None:
         self.disk = disk or Disk()
         self.slots = slots
         self.tags = tags or {"role": "web"}
@@ -129,7 +123,6 @@ class Lab:
             cluster=CLUSTER,
             tokens=(TOKEN,),
             generation=generation,
-            protocol_schema=self.schema,
             contains_errors=self.contains_errors,
             suspects=self.suspects,
         )
