@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
+from meshcron.domain.model import Job
 from meshcron.formats import entries
-from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
+from meshcron.formats.protocol import PROTOCOL, ProtocolSchema
 from meshcron.formats.rows import Loaded
 from tests.simulation.host import Host
 
@@ -19,19 +20,21 @@ def install(host: Host, build: type[Agent]) -> None:
     host.start()
 
 
-def release(protocol: int) -> type[Agent]:
-    """Return a build that supports no newer protocol."""
+def build_with(schema: ProtocolSchema) -> type[Agent]:
+    """Return a build that differs from this one only in its protocol schema."""
 
-    class Release(Agent):
+    class Build(Agent):
         def __init__(self, settings: Settings, loaded: Loaded) -> None:
-            schema = replace(PROTOCOL_SCHEMA, protocol=protocol, unasked=protocol)
             super().__init__(replace(settings, protocol_schema=schema), loaded)
 
-    return Release
+    return Build
 
 
-class Older(Agent):
-    """An agent that supports only the first protocol."""
+def release(protocol: int) -> type[Agent]:
+    """Return a build that announces `protocol`, and supports no newer one."""
+    return build_with(ProtocolSchema(protocol, entries.decode))
 
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, protocol_schema=ProtocolSchema(FIRST, entries.decode)), loaded)
+
+Newer = build_with(ProtocolSchema(PROTOCOL + 1, entries.decode, new_fields={Job: ["owner"]}))
+"""A build of the next protocol, in which the `owner` field of a job is new. Unlike NextAgent, it writes nothing new by
+itself."""

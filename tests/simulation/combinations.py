@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core import effects
+from meshcron.core.agent import Agent
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
@@ -18,9 +19,10 @@ from meshcron.domain.reasons import WAITING_FOR_CONTAINER
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.wake import MAC_TAG
 from tests.simulation import invariants, options
+from tests.simulation.builds import release
 from tests.simulation.cluster import Cluster, seeded_rng
 from tests.simulation.cluster_seeds import SCALED, formed, scaled
 from tests.simulation.idle_machines import IDLE_AFTER_US, IdleMachines
@@ -47,15 +49,16 @@ def mac(host):
 class Day:
     """A cluster of one or three voters and some workers that runs the jobs of a seed."""
 
-    def __init__(self, seed, *, on_etcd=False, unasked=UNASKED, promises=Promises):
-        world = self.world = Cluster(seed, SCALED, on_etcd=on_etcd, unasked=unasked)
+    def __init__(self, seed, *, on_etcd=False, build=Agent):
+        world = self.world = Cluster(seed, SCALED, on_etcd=on_etcd)
         rng = self.rng = seeded_rng(seed, "day")
-        world.conditions = self.promises = promises(world, seeded_rng(seed, "conditions"))
+        world.conditions = self.promises = Promises(world, seeded_rng(seed, "conditions"))
         world.silent_chance, world.tap, self._off = 0.5, self._wake, set()
         self._idle = IdleMachines(world, self.promises.reshaped)
         voters = rng.choice((1, 3, 3))
         for at in range(5):
             host = world.add({"role": "web" if at else "db", "at": str(at)}, can_vote=at < voters)
+            host.build = build
             host.boot_start, host.facts = 1, {MAC_TAG: f"{mac(host)}@192.0.2.0/24", HOST_TAG: host.name}
             host.idle_after_us = 0 if host.can_vote else IDLE_AFTER_US
             self.promises.passing |= {host} if rng.random() < 0.75 else set()
@@ -66,10 +69,10 @@ class Day:
         today = rng.random() < 0.2
         self._ask(commands.PutResource(Resource("calendar", "holidays", calendar_body(f"2027-01-{15 + (not today)}"))))
         self._ask(commands.PutResource(Resource("receiver", "ops", RECEIVER)))
-        self._has_standalone = options.has_standalone(seed) and unasked == UNASKED
-        self._moves = seeded_rng(seed, "moves") if options.has_containers(seed) and unasked == UNASKED else None
+        self._has_standalone = options.has_standalone(seed)
+        self._moves = seeded_rng(seed, "moves") if options.has_containers(seed) else None
         world.hosts[3].containers = ["db"]
-        for job in options.jobs_of(seed, is_newest=unasked == UNASKED):
+        for job in options.jobs_of(seed):
             self._ask(commands.PutJob(job))
             if job.is_monitor:
                 self._ask(commands.SetPingUrl(job.name, job.name))
@@ -233,19 +236,13 @@ def run_combination_seed(seed, *, kind=Day, **how):
     return day.world
 
 
-class NoPromises(Promises):
-    """Disables the checks of Promises, which older protocols do not satisfy."""
-
-    look = starts = will_reboot = lambda *_: None
-
-
 def log_at_protocol(seed, protocol):
-    """Return the log entries of a seed in which the cluster stays at an old protocol."""
-    newer = [field.key for field in FIELDS if field.protocol > protocol]
+    """Return the log entries of a seed in which the cluster stays at `protocol`, which is OLDEST or PROTOCOL."""
+    newer = [field.key for field in FIELDS if field.is_new and protocol < PROTOCOL]
     with scaled(seed), pytest.MonkeyPatch.context() as patch:
         patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", 100_000)
         patch.setattr(options, "CHANCES", options.CHANCES | dict.fromkeys(newer, 0))
-        day = Day(seed, unasked=protocol, promises=NoPromises)
+        day = Day(seed, build=release(protocol))
         day.live()
         leader = day.end()
     assert leader.agent.state.protocol == protocol

@@ -23,7 +23,7 @@ def cluster(seed=1, voters=3, workers=(), *, on_etcd=False, role=""):
         host.boot_start = 1
         host.start()
     voters_are(world, voters)
-    world.run_for(1)  # so that the leader knows the versions of the workers, and uses the newest protocol
+    world.run_for(1)  # so that the leader has heard from the workers
     world.lasts_us = SECOND_US
     receiver = Receiver(kind="webhook", to="http://localhost/", on=("failure", "missed"))
     ask(world, commands.PutResource(Resource("receiver", "ops", msgspec.json.encode(receiver).decode())))

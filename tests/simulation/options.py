@@ -16,8 +16,8 @@ from tests.simulation.cluster import seeded_rng
 SCHEDULES = ("*/3 * * * * *", "*/10 * * * * *", "@every 7s", "@every 20s", "@manually", "@reboot")
 
 SEVERAL = {"*/10 * * * * *": "*/20 * * * * *; 10/20 * * * * *; */30 0-59 0-23 * * *"}
-"""Maps a schedule to several cron expressions that together have the same ticks. That form needs protocol 5, so only
-the seeds of `has_standalone` use it."""
+"""Maps a schedule to several cron expressions that together have the same ticks. Only the seeds of
+`has_standalone` use that form."""
 
 OPTIONS = {
     "blackout": (["08:01-08:02"],),
@@ -142,12 +142,12 @@ def in_container(job: Job) -> Job:
     return accepted(body | ({"tags": {HOST_TAG: "host3"}} if job.wake else {}))
 
 
-def jobs_of(seed: int, *, is_newest: bool = True) -> list[Job]:
-    """Return the random jobs of a seed. `is_newest` is whether the cluster has the newest protocol."""
+def jobs_of(seed: int) -> list[Job]:
+    """Return the random jobs of a seed."""
     rng, names = seeded_rng(seed, "options"), [f"job{at}" for at in range(JOBS)]
-    may_stand_alone = is_newest and has_standalone(seed)
+    may_stand_alone = has_standalone(seed)
     jobs = [random_job(rng, name, names[:at], may_stand_alone=may_stand_alone) for at, name in enumerate(names)]
-    return [in_container(job) if is_newest and has_containers(seed) and rng.random() < 0.6 else job for job in jobs]
+    return [in_container(job) if has_containers(seed) and rng.random() < 0.6 else job for job in jobs]
 
 
 def pairs_of(job: Job) -> set[tuple[str, str]]:

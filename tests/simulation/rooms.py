@@ -88,12 +88,7 @@ class Site:
         if not self.world.home:
             self.world.home = led(self.world).agent.cluster
             put(self.world, "first", "@manually")
-            assert self.world.run_until(self._knows_all_versions, 10)  # a receiver needs a newer protocol
             add_receiver(self.world, "ops", Receiver(kind="webhook", to="http://localhost/", on=("failure", "missed")))
-
-    def _knows_all_versions(self):
-        leader = led(self.world)
-        return all(leader.agent.ring.beat_of(one.node_id) for one in self.online() if one is not leader)
 
     def power_off(self, hosts):
         for host in hosts:

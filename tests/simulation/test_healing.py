@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.healing.check import failure_of, undisturbed, violations
-from tests.simulation.healing.player import HealingPlayer
-from tests.simulation.healing.stories import ACTIONS, OLD_PROTOCOL, story_of
+from tests.simulation.healing.player import HEALED, HealingPlayer
+from tests.simulation.healing.stories import ACTIONS, story_of
 from tests.simulation.outcomes.playing import play
 from tests.simulation.outcomes.story import parse
 from tests.simulation.replay import replayed
@@ -23,15 +23,13 @@ job r parents=a,b
 23:59:00 slow a 80
 """
 
-OLD_OVERRUN = OVERRUN.replace("role=web", f"role=web protocol={OLD_PROTOCOL}")
-
 
 def broken_rules(story, record):
     return {one.partition(":")[0] for one in violations(story, record)}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*SEEDS, 121, 486])  # the old rounds misbehave in these two
+@pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_disturbance_leaves_no_trace(seed):
     with replayed(seed, f"scripts/seeds --healing 1 {seed}"):
         failure = failure_of(seed)
@@ -45,17 +43,19 @@ def test_the_stories_of_ci_have_each_disturbance_and_recover_and_upgrade_on_both
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("text", "rules"),
-    [
-        pytest.param(OVERRUN, set(), id="new rounds"),
-        pytest.param(OLD_OVERRUN, {"starts"}, id="old rounds"),
-        pytest.param(f"{OLD_OVERRUN}00:01:45 upgrade m1", set(), id="upgraded afterwards"),
-    ],
-)
-def test_one_slow_run_shifts_only_the_rounds_of_the_old_protocol(text, rules):
+@pytest.mark.parametrize("text", [OVERRUN, f"{OVERRUN}00:01:45 upgrade m1"], ids=["one build", "upgraded afterwards"])
+def test_one_slow_run_does_not_shift_the_rounds(text):
     story = parse(text)
-    assert broken_rules(story, play(story, HealingPlayer)) == rules
+    assert broken_rules(story, play(story, HealingPlayer)) == set()
+
+
+@pytest.mark.slow
+def test_the_check_notices_a_start_that_is_missing_in_the_last_periods():
+    story = parse(OVERRUN)
+    record = undisturbed(story)
+    lost = next(one for one in record.processes if one.job == "r" and one.at > HEALED + 1)
+    processes = [one for one in record.processes if one is not lost]
+    assert broken_rules(story, replace(record, processes=processes)) == {"starts"}
 
 
 @pytest.mark.slow

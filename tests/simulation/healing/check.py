@@ -1,8 +1,8 @@
 """Checks that a disturbance leaves no lasting trace. It needs no model, because the undisturbed play is the reference.
 
 The same jobs are played twice for 12 periods, once with disturbances in the periods 2 to 4. From period 8 on, both
-plays must start the same processes after the same results of their parents, and show the same statuses. Under the new
-protocol, no child may start before its parents have succeeded for its logical time.
+plays must start the same processes after the same results of their parents, and show the same statuses. No child may
+start before its parents have succeeded for its logical time.
 
 Usage: python -m tests.simulation.healing.check FILE
 """
@@ -12,7 +12,6 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
@@ -39,7 +38,7 @@ def failure_of(seed: int, *, with_record: bool = True) -> str:
 
 def violations(story: Story, record: Record) -> Iterator[str]:
     """Yield each violation as `RULE: DETAILS`."""
-    reference, record = undisturbed(story), _without_old_defect(record)
+    reference = undisturbed(story)
     if reason := _abort_reason(record) or _abort_reason(reference):
         yield f"aborted: {reason}"
         return
@@ -51,7 +50,7 @@ def violations(story: Story, record: Record) -> Iterator[str]:
 
 
 def undisturbed(story: Story) -> Record:
-    """Play the jobs of a story without its steps, on today's release and the embedded log."""
+    """Play the jobs of a story without its steps, on the embedded log."""
     machines = {name: {"role": options["role"]} for name, options in story.machines.items()}
     return _played(str(Story(story.jobs, (), machines)))
 
@@ -59,12 +58,6 @@ def undisturbed(story: Story) -> Record:
 @cache
 def _played(text: str) -> Record:
     return play(parse(text), HealingPlayer)
-
-
-def _without_old_defect(record: Record) -> Record:
-    """In protocol 9, a clock step erases the times of a round, so that its child starts without a logical time."""
-    kept = [one for one in record.processes if one.at > record.old_protocol_until or LOGICAL_TIME in one.variables]
-    return replace(record, processes=kept)
 
 
 def _abort_reason(record: Record) -> str:
@@ -111,7 +104,7 @@ def _early_starts(story: Story, record: Record, reference: Record) -> Iterator[s
 
     So may any recent success of a parent that runs more often than its child.
     """
-    for one in (one for one in record.processes if PARENT in one.variables and one.at > record.old_protocol_until):
+    for one in (one for one in record.processes if PARENT in one.variables):
         for parent in parents_of(story.jobs[one.job]):
             scheduled = _successes(reference, parent)
             due = max((time for time in scheduled if time <= logical_time(one)), default=None)

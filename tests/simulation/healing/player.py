@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.agent import Agent
 from meshcron.domain.constants import SECOND_US
-from meshcron.formats.protocol import UNASKED
-from tests.simulation.builds import release
-from tests.simulation.healing.stories import LAST, OLD_PROTOCOL
+from meshcron.formats.protocol import PROTOCOL
+from tests.simulation.builds import Newer
+from tests.simulation.healing.stories import LAST
 from tests.simulation.outcomes.clock import PERIOD
 from tests.simulation.outcomes.cluster_player import ClusterPlayer
 from tests.simulation.outcomes.story import Step, Story, Value, names_in
@@ -27,14 +26,11 @@ class HealingPlayer(ClusterPlayer):
     def __init__(self, story: Story) -> None:
         super().__init__(story)
         self._world.timing = replace(self._world.timing, agreed_us=TRIAL_SECONDS * SECOND_US)
-        for host in self._world.hosts:
-            if protocol := story.machines[host.name].get("protocol"):
-                host.build = release(protocol)
 
     def play(self) -> None:
         super().play()
-        if all(host.build is Agent for host in self._world.hosts):
-            assert led(self._world).agent.protocol == UNASKED, "the cluster has kept its old protocol"
+        expected = PROTOCOL + 1 if all(host.build is Newer for host in self._world.hosts) else PROTOCOL
+        assert led(self._world).agent.protocol == expected, "the cluster does not use the protocol of its builds"
 
     def _take(self, step: Step) -> bool:
         """`recover` does not wait for the cluster, because its outage would then last into later periods."""
@@ -55,8 +51,6 @@ class HealingPlayer(ClusterPlayer):
             self._commands.failures.clear()
             self._commands.next_seconds.clear()
         super()._run_until(second)
-        if (leader := self._world.leader()) and leader.agent.protocol == OLD_PROTOCOL:
-            self.record.old_protocol_until = self._now
 
     def _read_statuses(self) -> None:
         if self._now >= HEALED and self._now % PERIOD < 1:
@@ -71,5 +65,5 @@ class HealingPlayer(ClusterPlayer):
 
     def upgrade(self, machine: str) -> None:
         [host] = self._machines.select(machine)
-        host.build = Agent
+        host.build = Newer
         self._machines.restart(RESTART_SECONDS, machine)

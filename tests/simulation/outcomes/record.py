@@ -122,8 +122,6 @@ class Record:
     checks: list[Process] = field(default_factory=list)
     """The processes of `only_if`."""
     ended: float = inf
-    old_protocol_until: float = -inf
-    """When a leader of a healing story last used the old protocol."""
     broken_invariant: str = ""
     """The assertion of the simulator that has aborted the story."""
     busy_loop: float | None = None
