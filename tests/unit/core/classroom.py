@@ -9,8 +9,8 @@ from tests.unit.core.book import Book
 ROOM = 30
 
 
-def classroom(protocol: int, machines: int = ROOM) -> Book:
-    book = Book(protocol=protocol)
+def classroom(machines: int = ROOM) -> Book:
+    book = Book()
     for number in range(2, machines + 1):
         book.apply(entries.MemberPut(Member(node_id=f"{number:02x}" * 16, name=f"agent{number}", number=number)))
     return book

@@ -15,7 +15,7 @@ from meshcron.domain.model import Execution, Resource, Token
 from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
-from meshcron.formats.protocol import FIRST, PROTOCOL, UNASKED
+from meshcron.formats.protocol import FIRST, OLDEST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 
@@ -32,7 +32,7 @@ class RandomLog:
 
     def __init__(self, data: Draw) -> None:
         self._data = data
-        self.book = Book(members=2, protocol=self._pick((PROTOCOL, PROTOCOL, PROTOCOL, UNASKED - 1, FIRST)))
+        self.book = Book(members=2, protocol=self._pick((PROTOCOL, PROTOCOL, PROTOCOL, OLDEST, FIRST)))
 
     def write(self, steps: int) -> None:
         acts = [self._put, self._launch, self._launch, self._launch_pending, self._launch_pending, self._end, self._end]
@@ -187,7 +187,6 @@ class RandomLog:
         if self._coin_flip():
             self.book.apply(entries.Pause(self._coin_flip(), second(at)))
             return
-        self.book.apply(entries.ProtocolVersion(3))
         until, tag = self._pick((0, second(at + 5))), self._pick(("", "role=web", "role=db"))
         self.book.apply(entries.Pause(self._coin_flip(), second(at), until_wall_us=until, tag=tag, by="anna"))
 
@@ -196,7 +195,7 @@ class RandomLog:
             self.book.apply(entries.Prune(job.uid, self._pick((0, 1, 3)), clear=self._coin_flip()))
 
     def _set_protocol(self) -> None:
-        self.book.apply(entries.ProtocolVersion(min(PROTOCOL, self.book.state.protocol + self._pick((1, 2)))))
+        self.book.apply(entries.ProtocolVersion(self._pick((OLDEST, PROTOCOL))))
 
     def _step_clock(self) -> None:
         offset = self.book.state.clock.offset_us
@@ -276,9 +275,6 @@ class RandomLog:
 
     def _notification_steps(self) -> list[Callable[[], None]]:
         """Set up a receiver and a job, and return the steps for a log about notifications."""
-        self.book.apply(entries.ProtocolVersion(3))
-        if self._coin_flip():
-            self.book.apply(entries.ProtocolVersion(4))
         self._receiver()
         self._put()
         acts = [

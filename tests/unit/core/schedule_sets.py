@@ -18,7 +18,7 @@ from meshcron.domain.model import Job
 from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.protocol import Change
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.disk import CLUSTER, TOKEN, ending, member
 
 ZONE = "Europe/Berlin"
@@ -33,7 +33,7 @@ def local(time_us):
 
 
 class Family:
-    """The parents a, b, c and so on have the schedules in a text, separated by `|`. All begin at protocol 9."""
+    """The parents a, b, c and so on have the schedules in a text, separated by `|`."""
 
     def __init__(self, schedules, created_us):
         self.state, self.now_us, self._index = ReadableState(), created_us, 0
@@ -41,14 +41,11 @@ class Family:
         self.starts = []
         """For each start of the child: the scheduled time of the run that it followed, and its own logical time."""
         self._apply(entries.Formed(CLUSTER, member(1), (TOKEN,)))
-        self._apply(entries.ProtocolVersion(Change.SCHEDULED_ROUNDS - 1))
+        self._apply(entries.ProtocolVersion(PROTOCOL))
         self._parents = [
             self._put(name, text.strip()) for name, text in zip("abcd", schedules.split("|"), strict=False)
         ]
         self.child = self._put("child", "@manually", tuple(one.job.name for one in self._parents))
-
-    def upgrade(self, protocol=Change.SCHEDULED_ROUNDS):
-        self._apply(entries.ProtocolVersion(protocol))
 
     def edit(self, name, schedule):
         """Give a parent another schedule, as the leader does, and return its previous definition."""

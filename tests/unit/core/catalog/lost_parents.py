@@ -2,16 +2,15 @@
 
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member, second
 
 RECOVERED = entries.Recovered(member(1), second(60), 1)
 
 
-def family(protocol=PROTOCOL, **fields):
+def family(**fields):
     """Three machines, a job, and a child that runs on the job's machines."""
-    book = Book(members=3, protocol=protocol)
+    book = Book(members=3)
     book.put(**fields)
     book.put("child", schedule="@manually", parent_jobs=("job",), on_parent=True)
     return book
@@ -39,9 +38,9 @@ def lose_unstarted(book, execution):
     book.end(execution, "skipped", at=40, reason=AGENT_WAS_AWAY)
 
 
-def unstarted_loss(protocol=PROTOCOL, **fields):
+def unstarted_loss(**fields):
     """A job for any one machine is lost on the second, and waits to catch up."""
-    book = family(protocol, tags={"role": "web:1"}, **fields)
+    book = family(tags={"role": "web:1"}, **fields)
     opened = book.launch(1, targets=(2,)).opened
     lose_unstarted(book, opened[0] if opened else start_waiting(book, 2))
     return book

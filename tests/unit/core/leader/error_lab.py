@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import PutJob
 from meshcron.domain.notices import SUSPENDED
-from meshcron.formats.protocol import UNASKED
 from tests.faults.injection import MARKED
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
@@ -25,9 +24,9 @@ ALERT = ("missed", MARKED, SUSPENDED)
 RECOVERY = ("recovery", MARKED, "success")
 
 
-def started(unasked: int = UNASKED) -> Lab:
+def started() -> Lab:
     """An agent at second 2 that contains errors, and has a receiver."""
-    lab = Lab(unasked=unasked)
+    lab = Lab()
     lab.contains_errors = True
     lab.start().advance(2)
     receiver(lab)
