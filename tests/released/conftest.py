@@ -1,19 +1,20 @@
-"""Runs a test once for each release. `parametrize("release", [...], indirect=True)` selects some of them."""
+"""Fixtures for the data of each release, and for the agents of the last one."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.released.releases import RELEASES, Release
+from tests.released.releases import LAST_RELEASE, RELEASES, Release
 
 
 @pytest.fixture(scope="module", params=RELEASES, ids=str)
 def release(request: pytest.FixtureRequest) -> Release:
+    """Runs a test once for each release. `parametrize("release", [...], indirect=True)` selects some of them."""
     found: Release = request.param
     return found
 
 
-@pytest.fixture(scope="module")
-def old_build(release: Release, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The environment variables that make `python -m meshcron` run the release."""
-    return release.unpack_sources(tmp_path_factory.mktemp("old-build"))
+@pytest.fixture(scope="session")
+def old_build(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """The environment variables that make `python -m meshcron` run the last release."""
+    return LAST_RELEASE.unpack_sources(tmp_path_factory.mktemp("old-build"))

@@ -1,4 +1,4 @@
-"""The releases that later builds must stay compatible with, and their files in this directory."""
+"""The releases whose data must keep opening, and their files in this directory."""
 
 from __future__ import annotations
 
@@ -6,14 +6,10 @@ import json
 import subprocess
 import sys
 import tarfile
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import pytest
-
-from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import environment
 from tests.integration.mesh.real_cluster import MeshAgent
 
@@ -25,8 +21,6 @@ class Release:
     commit: str
     protocol: int
     """The highest protocol that the release speaks."""
-    catalog_modules: tuple[str, str, str]
-    """The modules that define `decode` for entries, `Catalog` and `State` in the release."""
     restart_at: str
     """A time shortly after the agent that wrote the data directory was killed."""
     needs_namespace: bool = False
@@ -34,10 +28,6 @@ class Release:
 
     def __str__(self) -> str:
         return self.commit
-
-    @property
-    def interface(self) -> Path:
-        return RELEASED / f"interface-{self.commit}.json"
 
     @property
     def backup(self) -> Path:
@@ -52,10 +42,7 @@ class Release:
     @property
     def unit(self) -> str:
         """The systemd unit of the release."""
-        with tarfile.open(RELEASED / f"packaging-{self.commit}.tar.xz") as archive:
-            file = archive.extractfile("conf/meshcron.service")
-            assert file is not None
-            return file.read().decode()
+        return (RELEASED / "units" / f"{self.commit}.service").read_text(encoding="utf-8")
 
     def unpack_data(self, directory: Path) -> None:
         _unpack(f"data-{self.commit}.tar.xz", directory)
@@ -63,8 +50,8 @@ class Release:
     def unpack_sources(self, directory: Path) -> dict[str, str]:
         """Unpack a source tree that pip can install. Returns the environment variables that make `python -m meshcron`
         run the release."""
-        for archive in RELEASED.glob(f"packaging-{self.commit}*.tar.xz"):
-            _unpack(archive.name, directory)
+        assert self == LAST_RELEASE, "only the sources of the last release are kept"
+        _unpack(f"packaging-{self.commit}.tar.xz", directory)
         _unpack(f"meshcron-{self.commit}.tar.xz", directory)
         # Without PYTHONSAFEPATH, Python imports the checkout in the working directory.
         variables = {"PYTHONPATH": str(directory), "PYTHONSAFEPATH": "1"}
@@ -77,14 +64,12 @@ class Release:
 R_480D0A9 = Release(
     commit="480d0a9",
     protocol=1,
-    catalog_modules=("meshcron.entries", "meshcron.core.catalog", "meshcron.core.state"),
     restart_at="2026-12-18T22:02:30Z",
 )
 
 R_8034C91 = Release(
     commit="8034c91",
     protocol=3,
-    catalog_modules=("meshcron.entries", "meshcron.core.catalog.catalog", "meshcron.core.catalog.state"),
     restart_at="2026-12-26T02:06:20Z",
     needs_namespace=True,
 )
@@ -92,7 +77,6 @@ R_8034C91 = Release(
 R_AF03D821 = Release(
     commit="af03d821",
     protocol=4,
-    catalog_modules=("meshcron.formats.entries", "meshcron.core.catalog.catalog", "meshcron.core.catalog.state.state"),
     restart_at="2026-12-27T11:47:45Z",
     needs_namespace=True,
 )
@@ -100,7 +84,6 @@ R_AF03D821 = Release(
 R_4B78B09E = Release(
     commit="4b78b09e",
     protocol=5,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2026-12-29T07:51:25Z",
     needs_namespace=True,
 )
@@ -109,7 +92,6 @@ R_4B78B09E = Release(
 R_47544F77 = Release(
     commit="47544f77",
     protocol=6,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2026-12-30T04:37:00Z",
     needs_namespace=True,
 )
@@ -118,7 +100,6 @@ R_47544F77 = Release(
 R_CC49A8D4 = Release(
     commit="cc49a8d4",
     protocol=7,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2026-12-31T07:50:25Z",
     needs_namespace=True,
 )
@@ -127,7 +108,6 @@ R_CC49A8D4 = Release(
 R_3BABC4DC = Release(
     commit="3babc4dc",
     protocol=8,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2026-12-31T22:07:45Z",
     needs_namespace=True,
 )
@@ -136,7 +116,6 @@ R_3BABC4DC = Release(
 R_AF91F863 = Release(
     commit="af91f863",
     protocol=9,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2027-01-02T00:14:20Z",
     needs_namespace=True,
 )
@@ -145,7 +124,6 @@ R_AF91F863 = Release(
 R_DE51C23F = Release(
     commit="de51c23f",
     protocol=10,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2027-01-02T19:15:00Z",
     needs_namespace=True,
 )
@@ -154,11 +132,18 @@ R_DE51C23F = Release(
 R_C02FFA9B = Release(
     commit="c02ffa9b",
     protocol=11,
-    catalog_modules=R_AF03D821.catalog_modules,
     restart_at="2027-01-01T11:50:45Z",
     needs_namespace=True,
 )
 """Version 0.8.0."""
+
+R_07EB1C5E = Release(
+    commit="07eb1c5e",
+    protocol=12,
+    restart_at="2027-01-05T14:02:00Z",
+    needs_namespace=True,
+)
+"""Version 0.9.0."""
 
 RELEASES = (
     R_480D0A9,
@@ -171,30 +156,19 @@ RELEASES = (
     R_AF91F863,
     R_DE51C23F,
     R_C02FFA9B,
+    R_07EB1C5E,
 )
 
 LAST_RELEASE = RELEASES[-1]
-
-CI_RELEASE = R_C02FFA9B
-"""The release with which CI runs the long tests. Its older protocol makes them cover a real upgrade."""
-
-OUTDATED = [one for one in RELEASES if one.protocol < PROTOCOL]
-"""The releases that hold the protocol back, and that a cluster of the current build refuses."""
+"""The only release whose agents the tests run, and whose documented interface is checked."""
 
 
 def releases_since(first: Release) -> tuple[Release, ...]:
     return RELEASES[RELEASES.index(first) :]
 
 
-def long_test_with(releases: Sequence[Release], in_ci: Sequence[Release] = (CI_RELEASE,)) -> pytest.MarkDecorator:
-    """Runs a long test with each of these releases. The cases of those that are not `in_ci` are marked `named`."""
-    assert set(in_ci) <= set(releases), "the test lacks a release that CI must run it with"
-    cases = [pytest.param(one, marks=() if one in in_ci else pytest.mark.named) for one in releases]
-    return pytest.mark.parametrize("release", cases, indirect=True, ids=str)
-
-
 class OldAgent(MeshAgent):
-    """An agent of a release. `build` is the result of `Release.unpack_sources`."""
+    """An agent of the last release. `build` is the result of `Release.unpack_sources`."""
 
     def __init__(self, directory: Path, key_file: Path, build: dict[str, str], *flags: str) -> None:
         super().__init__(directory, key_file, "--tag", "role=web", *flags)

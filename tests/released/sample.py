@@ -136,13 +136,6 @@ def pending_rows(steps: Iterable[Step]) -> list[PendingRow]:
     return [PendingRow(*one) for one in array_rows(steps) if len(one) == length and "|" in str(one[0])]
 
 
-def added_by(protocol: int) -> tuple[set[type], set[tuple[type, str]]]:
-    """The entry kinds and the fields that `formats/protocol.py` lists for a protocol."""
-    kinds: set[type] = {kind for kind, since in PROTOCOL_SCHEMA.kinds.items() if since == protocol}
-    tables = PROTOCOL_SCHEMA.fields.items()
-    return kinds, {(kind, name) for kind, table in tables for name, since in table.items() if since == protocol}
-
-
 def set_fields(values: Sequence[Struct]) -> set[tuple[type, str]]:
     """The type and the name of each field that differs from its default in one of the values."""
     defaults = {kind: fields(kind) for kind in {type(value) for value in values}}
