@@ -11,7 +11,6 @@ from meshcron.core import effects
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
-from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import (
@@ -54,8 +53,7 @@ def test_a_frozen_agent_suspects_no_member_when_it_resumes() -> None:
 def test_a_frozen_agent_starts_only_the_runs_still_within_their_deadline() -> None:
     """An agent with armed runs is frozen for 10 s. When it resumes, it skips the runs that may start at most 2 s late.
     The runs that may start 60 s late start once."""
-    # The test uses protocol 2. `test_away.py` covers later protocols, which record late runs as missed.
-    world = formed_cluster(48, unasked=2)
+    world = formed_cluster(48)
     world.lasts_us = SECOND_US // 2
     frozen, leader = follower(world), led(world)
     here = {"at": str(frozen.number)}
@@ -70,13 +68,14 @@ def test_a_frozen_agent_starts_only_the_runs_still_within_their_deadline() -> No
     world.run_for(15)
     results = {
         seconds: [
-            (one.status, one.reason.partition(":")[0], world.starts[one.id])
+            (one.status, one.reason.partition("was lost")[0].removesuffix("; "), world.starts[one.id])
             for one in runs_of(world, uid)
             if one.id in armed
         ]
         for uid, seconds in jobs.items()
     }
-    assert set(results[2]) == {(Status.SKIPPED, "late", 0)}, "what is too late starts all the same"
+    missed = "agent down for longer than start_deadline (2 s)"
+    assert set(results[2]) == {(Status.SKIPPED, missed, 0)}, "what is too late starts all the same"
     assert set(results[60]) == {(Status.SUCCESS, "", 1)}, "what is in time does not start once"
     assert led(world) is leader
     at_end(world)
@@ -110,9 +109,9 @@ def test_a_late_result_replaces_the_lost_status() -> None:
     at_end(world)
 
 
-def two_workers(seed: int, name: str, *, unasked: int = UNASKED, **more: object) -> tuple[Cluster, int]:
+def two_workers(seed: int, name: str, **more: object) -> tuple[Cluster, int]:
     """Return a cluster of three voters and two workers, and the uid of a job for one worker with `on_lost: rerun`."""
-    world = Cluster(seed, unasked=unasked)
+    world = Cluster(seed)
     for _ in range(3):
         world.add().start()
     for _ in range(2):
@@ -168,7 +167,7 @@ def test_a_run_is_not_lost_before_its_timeout_has_passed() -> None:
 def test_the_on_lost_rerun_setting_does_not_repeat_failed_or_skipped_runs() -> None:
     """`on_lost: rerun` applies only to lost runs. A failing run with one retry still gets exactly two attempts, and a
     skipped run is not repeated."""
-    world, uid = two_workers(71, "again", retries=1, unasked=2)  # later protocols repeat a late order
+    world, uid = two_workers(71, "again", retries=1)
     world.lasts_us = 3600 * SECOND_US
     run_now(world, "again")
     for attempt in (1, 2):

@@ -204,59 +204,25 @@ def test_a_worker_announces_an_address_that_changed_during_a_partition() -> None
     wait_until_connected(world, 15)
 
 
-def as_in_the_first_release(message: messages.Message) -> messages.Message:
-    """Return a message without the address fields that were added after the first release."""
-    match message:
-        case messages.Heartbeat():
-            return replace(message, profile=replace(message.profile, addresses=()), unheard=())
-        case messages.RosterNews():
-            return replace(message, members=tuple(replace(one, addresses=(), incarnation=0) for one in message.members))
-        case _:
-            return message
-
-
-def send_in_first_release_format(host: Host, effect: Effect) -> bool:
-    """A tap that sends every message as an agent of the first release would."""
-    if not isinstance(effect, Send | Publish):
+def hide_unheard_members(host: Host, effect: Effect) -> bool:
+    """A tap that removes from each heartbeat the members that its sender does not hear."""
+    message = effect.message if isinstance(effect, Send | Publish) else None
+    if not isinstance(message, messages.Heartbeat) or not message.unheard:
         return False
-    converted = replace(effect, message=as_in_the_first_release(effect.message))
-    if converted == effect:
-        return False
-    host.performer.do(converted)
+    host.performer.do(replace(effect, message=replace(message, unheard=())))
     return True
 
 
-def test_agents_of_the_first_release_learn_all_addresses_from_the_leader() -> None:
-    """Agents of meshcron's first release cannot report that they lack a member's address. They rely on the member list
-    that the leader sends whenever an agent joins. That list alone must be enough for all members to connect."""
-    # The seeds vary the order of the messages. These agents read only one address per member.
+def test_members_learn_all_addresses_from_the_leader_without_asking() -> None:
+    """The leader sends the member list whenever an agent joins. That list alone must be enough for all members to
+    connect, even if none reports that it lacks an address."""
+    # The seeds vary the order of the messages.
     for seed in range(5):
         world = Cluster(seed)
         hosts = add_without_mdns(world, 3)
-        world.tap = send_in_first_release_format
+        world.tap = hide_unheard_members
         hosts[0].start()
         assert world.run_until(lambda: world.leader() is hosts[0], 5)  # noqa: B023 - the lambda is called within this iteration
         hosts[1].start()
         world.run_for(3)
         start_all(world, 3)
-
-
-def test_an_agent_of_the_first_release_learns_the_address_of_a_new_member_despite_a_lost_message() -> None:
-    """An old agent misses the message with a new member's address. After ten seconds without contact, it suspects that
-    the new member has failed. A peer that can reach the new member then sends it the address."""
-    world = Cluster(22)
-    hosts = add_without_mdns(world, 3)
-    hosts[0].start()
-    hosts[1].start()
-    world.run_for(5)
-
-    def drop_member_lists(host: Host, effect: Effect) -> bool:
-        news = isinstance(effect, Send) and isinstance(effect.message, messages.RosterNews)
-        return news or send_in_first_release_format(host, effect)
-
-    world.tap = drop_member_lists
-    hosts[2].start()
-    world.run_for(5)
-    assert not all_reach_each_other(world)
-    world.tap = send_in_first_release_format
-    wait_until_connected(world, 15)

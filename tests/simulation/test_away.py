@@ -35,7 +35,7 @@ def slow_polling() -> Iterator[None]:
 
 
 def office(seed: int) -> tuple[Cluster, Host]:
-    """Start three servers and a laptop with SLOW_TIMING. Adding the first job raises the protocol to the newest."""
+    """Start three servers and a laptop with SLOW_TIMING."""
     world = Cluster(seed, SLOW_TIMING)
     world.lasts_us = SECOND_US
     for _ in range(3):
@@ -263,7 +263,7 @@ def test_a_worker_runs_jobs_after_the_only_voter_restarts_with_a_slow_clock(behi
 def test_setting_the_clocks_back_an_hour_does_not_delay_a_queued_run() -> None:
     """A run is queued while its worker goes offline, and all clocks are then set back an hour. The run's scheduled time
     is now in the future. It must still start as soon as the worker returns."""
-    world = formed_cluster(6, hosts=1, on_etcd=True)  # for protocol 4
+    world = formed_cluster(6, hosts=1, on_etcd=True)
     worker = world.add(can_vote=False)
     worker.start()
     world.run_for(2)

@@ -25,7 +25,7 @@ def edit(name: str, command: str = "true") -> commands.PutJob:
 def at_rest(*, on_etcd: bool = False) -> tuple[Cluster, Host, list[Host]]:
     """A cluster of three voters in which nothing is in flight, its leader, and its followers."""
     world = formed_cluster(81, on_etcd=on_etcd)
-    put(world, "first", "@manually")  # it raises the protocol
+    put(world, "first", "@manually")  # the first job may raise the protocol
     world.run_for(2)
     leader = led(world)
     return world, leader, [host for host in world.hosts if host is not leader]

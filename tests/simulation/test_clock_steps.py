@@ -19,7 +19,7 @@ YEAR_S = 365 * 24 * 3600
 
 def paused_cluster(tag):
     world = formed_cluster(43)
-    uid = put(world, "tick", tags={"role": "web:1"}, pause_after=100)  # this field raises the protocol to 4
+    uid = put(world, "tick", tags={"role": "web:1"})
     ask(world, commands.SetPaused(paused=True, tag=tag))
     world.run_for(3)
     return world, uid

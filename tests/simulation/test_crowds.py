@@ -9,7 +9,7 @@ import pytest
 from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.formats import messages
-from tests.simulation.builds import Older, install
+from tests.simulation.builds import install
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import formed_cluster, led, voters_are
@@ -42,19 +42,16 @@ def heartbeat_rates(counter: MessageCounter, hosts: list[Host]) -> set[int]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("build", "follower_rate"), [(Agent, 1), (Older, 4)])
-def test_only_the_leader_of_a_large_cluster_sends_frequent_heartbeats(build: type[Agent], follower_rate: int) -> None:
-    """In an idle cluster of twelve, the leader sends four heartbeats a second, and each other agent sends one. If a
-    member runs meshcron's first release, all send four, because that release suspects a member after one second of
-    silence."""
+def test_only_the_leader_of_a_large_cluster_sends_frequent_heartbeats() -> None:
+    """In an idle cluster of twelve, the leader sends four heartbeats a second, and each other agent sends one."""
     world = formed_cluster(91, 12)
     others = [host for host in world.hosts if host is not led(world)]
-    install(others[0], build)
+    install(others[0], Agent)
     world.run_for(4)
     counter = MessageCounter(world)
     world.run_for(SECONDS)
     assert heartbeat_rates(counter, [led(world)]) == {4}
-    assert heartbeat_rates(counter, others[1:]) == {follower_rate}
+    assert heartbeat_rates(counter, others[1:]) == {1}
     assert not led(world).agent.ring.failed
 
 

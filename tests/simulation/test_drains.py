@@ -197,14 +197,6 @@ def test_a_reboot_waits_for_a_standalone_job_without_blocking_its_runs():
     assert len(starts(world, local)) > 10
 
 
-def test_below_protocol_5_a_reboot_does_not_wait_for_running_jobs():
-    with changed("meshcron.core.leader.upgrades.Upgrades._supported", lambda _self: 4):
-        world, _, _ = home(100)
-        reboot = start(world, "reboot", tags=NAS, reboots=True)
-        finish(world, reboot, 20)
-        assert (led(world).agent.state.protocol, records(world, reboot)) == (4, [SUCCESS])
-
-
 @pytest.mark.parametrize("drain", [False, True])
 def test_a_run_that_needs_a_paused_machine_waits_only_if_the_pause_has_the_drain_option(drain):
     """A job on a laptop needs the NAS, which is paused. With `drain`, the job's scheduled run waits until the pause

@@ -6,7 +6,6 @@ from __future__ import annotations
 from datetime import UTC
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.core import effects
 from meshcron.core.alerts.no_quorum import ON_ETCD
@@ -14,6 +13,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import FORGET_AFTER_TAG, Member, Resource, Status, Token
 from meshcron.formats.messages import REMOVED, other_ledger
+from meshcron.formats.protocol import OLDEST
 from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
 from tests.simulation.cluster import Cluster
@@ -52,8 +52,8 @@ def test_agents_form_one_cluster_through_etcd_without_mdns(hosts: int) -> None:
     world.run_for(2)
     for host in world.hosts:
         state = host.agent.state
-        # A cluster on etcd starts at protocol 4, and counts as in use although it has no jobs.
-        assert (state.protocol, state.ledger, state.unused, len(state.described)) == (4, "etcd", False, hosts)
+        # A cluster on etcd counts as in use although it has no jobs.
+        assert (state.protocol, state.ledger, state.unused, len(state.described)) == (OLDEST, "etcd", False, hosts)
     assert not world.alarms
 
 
@@ -234,7 +234,6 @@ def test_an_offline_machine_is_removed_after_its_forget_after_time_and_can_join_
     container.start()
     laptop.start()
     members_become(world, world.hosts, 5)
-    ask(world, commands.AssignTags(laptop.name, {"kind": "laptop"}))  # raises the embedded cluster's protocol
     uid = put(world, "backup", "*/15 * * * * *", tags={"at": "container"})
     world.run_for(2)
     old_id = container.node_id
@@ -316,8 +315,7 @@ def test_a_cluster_on_etcd_refuses_a_voter_without_the_ledger_setting() -> None:
     members_become(world, [*hosts, other], 5)
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-def test_an_agent_configured_for_etcd_neither_joins_nor_duplicates_a_cluster_without_etcd(is_old: bool) -> None:
+def test_an_agent_configured_for_etcd_neither_joins_nor_duplicates_a_cluster_without_etcd() -> None:
     """An agent is configured for etcd, but discovers a cluster with the same key that uses the embedded log. The agent
     does not join that cluster, and does not form a second one in etcd."""
     world = Cluster(420, on_etcd=True)
@@ -325,16 +323,6 @@ def test_an_agent_configured_for_etcd_neither_joins_nor_duplicates_a_cluster_wit
     member.uses_etcd = False
     member.start()
     cluster = led(world).agent.cluster
-
-    def as_older_agents_read_it(host: Host, effect: effects.Effect) -> bool:
-        if host is other and isinstance(effect, effects.SendJoinRequest):
-            hello = replace(effect.hello, profile=replace(effect.hello.profile, ledger="embedded"))
-            world.transport.send_join_request(host, replace(effect, hello=hello))
-            return True
-        return False
-
-    # Older agents know nothing of ledgers. They too must neither admit the agent nor dissolve their cluster.
-    world.tap = as_older_agents_read_it if is_old else None
     other.start()
     world.run_for(20)
     assert (member.agent.cluster, list(members(world))) == (cluster, [member.name])

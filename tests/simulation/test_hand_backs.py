@@ -10,7 +10,6 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
-from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import Cluster
 from tests.simulation.scenes import ask, at_end, follower, led, put, runs_of, voters_are
 
@@ -19,8 +18,8 @@ pytestmark = pytest.mark.slow
 ON_TIME_US = 100_000
 
 
-def cluster(seed, roles=("web", "web", "web"), *, protocol=UNASKED):
-    world = Cluster(seed, unasked=protocol)
+def cluster(seed, roles=("web", "web", "web")):
+    world = Cluster(seed)
     for role in roles:
         world.add({"role": role})
     for host in world.hosts:
@@ -82,12 +81,9 @@ def test_a_run_spawned_early_moves_to_another_machine_when_its_agent_stops():
     assert (record.status, record.node_id != host.node_id, world.starts[execution.id]) == (Status.SUCCESS, True, 0)
 
 
-@pytest.mark.parametrize(
-    ("tags", "protocol"),
-    [({"role": "db:1"}, UNASKED), (None, UNASKED), ({"role": "web:2"}, UNASKED), ({"role": "web:1"}, 1)],
-)
-def test_a_run_waits_for_its_agent_to_restart_if_it_cannot_move_to_another_machine(tags, protocol):
-    world = cluster(3, ("web", "web", "db"), protocol=protocol)
+@pytest.mark.parametrize("tags", [{"role": "db:1"}, None, {"role": "web:2"}])
+def test_a_run_waits_for_its_agent_to_restart_if_it_cannot_move_to_another_machine(tags):
+    world = cluster(3, ("web", "web", "db"))
     put(world, "tick", "*/5 * * * * *", tags=tags)
     host, execution = holder(world)
     stop(world, host)

@@ -305,7 +305,7 @@ def test_a_dispatched_run_starts_on_time_even_if_its_agent_restarts_just_before(
 def test_a_dispatched_run_is_skipped_if_its_agent_is_down_until_after_the_start_deadline(offline_s: float) -> None:
     """An agent accepts an order and then crashes. It restarts after the start deadline, so the run never starts and is
     recorded as skipped."""
-    world = formed_cluster(71, unasked=2)
+    world = formed_cluster(71)
     target = follower(world)
     uid = put(world, "tick", "*/30 * * * * *", tags={"at": str(target.number)}, start_deadline_us=2 * SECOND_US)
     assert world.run_until(lambda: bool(armed_at(target)), 31)
@@ -317,7 +317,8 @@ def test_a_dispatched_run_is_skipped_if_its_agent_is_down_until_after_the_start_
     target.start()
     world.run_for(3)
     (record,) = [one for one in runs_of(world, uid) if one.id == armed]
-    assert (record.status, record.reason[:24]) == (Status.SKIPPED, "late: the agent was away")
+    assert record.status is Status.SKIPPED
+    assert record.reason.startswith("agent down for longer than start_deadline (2 s)")
     assert armed not in world.starts
     at_end(world)
 

@@ -13,7 +13,6 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
 from meshcron.formats.messages import AnyHeartbeat, Heartbeat
-from tests.simulation.builds import Older
 from tests.simulation.cluster import Cluster
 from tests.simulation.scenes import follower, formed_cluster, led, put, standing, voters_are
 
@@ -120,19 +119,6 @@ def test_an_abbreviated_heartbeat_updates_the_known_clock_times_of_its_sender():
     age_us = worker.agent.ring.silent_us(leader.node_id, worker.now().boot_us)
     assert beat.wall_us + age_us == pytest.approx(leader.now().wall_us, abs=20_000)
     assert beat.cluster_us + age_us == pytest.approx(leader.agent.clock.cluster_us(leader.now()), abs=20_000)
-
-
-def test_a_cluster_with_an_older_agent_keeps_sending_frequent_full_heartbeats():
-    world = Cluster(6)
-    for _ in range(3):
-        world.add()
-    world.hosts[2].build = Older
-    for host in world.hosts:
-        host.start()
-    voters_are(world, 3)
-    put(world, "yearly", "@yearly")
-    counts = sent(world, 5)
-    assert (counts["Pulse"], counts["Heartbeat"]) == (0, pytest.approx(60, abs=3))
 
 
 @pytest.mark.parametrize("timing", [LAN, SLOW], ids=["lan", "slow"])

@@ -3,8 +3,6 @@
 from meshcron.domain import commands
 from meshcron.domain.invitations import Invitation, Use, invitation_of
 from meshcron.errors import Conflict, NotFound
-from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.simulation.scenes import ask, formed_cluster, led
 from tests.unit.core.lab import Lab
 
@@ -20,8 +18,8 @@ def test_a_used_invitation_stays_used_after_a_leader_change():
     presents the same invitation."""
     world = formed_cluster(3)
     ask(world, commands.PutResource(INVITATION.resource))
-    # Storing the invitation raises the protocol of a new cluster, but does not mark the cluster as in use.
-    assert (led(world).agent.state.protocol, led(world).agent.state.unused) == (4, True)
+    # Storing the invitation does not mark the cluster as in use.
+    assert led(world).agent.state.unused
     # Refused attempts do not use up the invitation.
     assert "has expired" in use(world, "late", 100).why
     assert "already has a machine" in use(world, world.hosts[0].name).why
@@ -51,12 +49,3 @@ def test_a_recovery_removes_all_invitations():
     assert list(lab.crash().start().agent.state.resources) == [("invitation", INVITATION.id)]
     assert lab.crash().start(recovering=True).agent.state.resources == {}
     assert lab.crash().start().agent.state.resources == {}
-
-
-def test_invitation_entries_need_protocol_4():
-    written = [
-        entries.ResourcePut(INVITATION.resource),
-        entries.ResourceDelete("invitation", "unknown"),
-        entries.InvitationUse("id", Use("name", "key", 1)),
-    ]
-    assert [PROTOCOL_SCHEMA.needs(entry) for entry in written] == [4, 4, 4]

@@ -7,12 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from meshcron.core.agent import Agent
 from meshcron.core.members.descriptions import KEY
-from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from meshcron.formats.entries import ProtocolVersion
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.network import LAN, Card
@@ -52,22 +49,13 @@ def test_the_ticks_of_a_dead_agent_are_still_recorded_after_the_other_agents_res
     at_end(world)
 
 
-class Protocol2Agent(Agent):
-    """An agent that raises its cluster's protocol to 2 as soon as it leads, as a request with a new field would."""
-
-    def _finish(self, turn: Turn) -> None:
-        if self.leading and self.state.protocol < 2 and self.ledger.can_propose(turn.now.boot_us):
-            self.ledger.propose(ProtocolVersion(2), turn)
-        super()._finish(turn)
-
-
 @pytest.mark.slow
 def test_a_leader_reads_the_tags_of_a_dead_member_from_the_log() -> None:
     """A member dies, and the other agents lose their local copy of its tags. The leader must still know that a job
     selects this member, and record the job's ticks as `agent down`."""
     world = Cluster(82)
     for at in range(3):
-        world.add({"role": "web", "at": str(at)}).build = Protocol2Agent
+        world.add({"role": "web", "at": str(at)})
     for host in world.hosts:
         host.start()
     voters_are(world, 3)

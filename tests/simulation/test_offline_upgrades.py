@@ -12,30 +12,29 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Resource
 from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict
-from meshcron.formats.protocol import UNASKED
-from tests.simulation.builds import install, release
+from meshcron.formats.protocol import PROTOCOL
+from tests.simulation.builds import Newer, install
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import ask, led, put, standing, voters_are
 
 TRIAL_SECONDS = 30
 
-DESCRIBED = PutJob(Job(name="backup", schedule="@daily", command="true", description="Needs protocol 6"))
+NEEDS_NEWER = PutJob(Job(name="backup", schedule="@daily", command="true", owner="web"))
 
 
-def upgraded_without_worker(protocol: int = 5, voters: int = 1, *, on_etcd: bool = False) -> tuple[Cluster, Host]:
-    """Return a cluster whose voters were upgraded from `protocol` while its worker was off, and that worker."""
+def upgraded_without_worker(voters: int = 1, *, on_etcd: bool = False) -> tuple[Cluster, Host]:
+    """Return a cluster whose voters were upgraded to the next build while its worker was off, and that worker."""
     world = Cluster(15, replace(SHORT, agreed_us=TRIAL_SECONDS * SECOND_US), on_etcd=on_etcd)
     servers, worker = [world.add({}) for _ in range(voters)], world.add({}, can_vote=False)
     for host in world.hosts:
-        host.build = release(protocol)
         host.start()
     voters_are(world, voters)
     world.run_for(2)
     put(world, "daily", schedule="@daily")
     worker.crash()
     for host in servers:
-        install(host, Agent)
+        install(host, Newer)
         world.run_for(5)
     led(world, 20)
     return world, worker
@@ -46,7 +45,7 @@ def warnings(host: Host) -> list[str]:
 
 
 def refusal(world: Cluster) -> str:
-    response = ask(world, DESCRIBED)
+    response = ask(world, NEEDS_NEWER)
     assert isinstance(response, Conflict)
     return response.why
 
@@ -64,12 +63,12 @@ def test_each_new_leader_waits_for_an_offline_worker_which_can_then_return(on_et
     worker.start()
     world.run_for(5)
     assert refusal(world) == f"this needs a newer version of meshcron on {worker.name}"
-    assert worker.agent.protocol == 5
+    assert worker.agent.protocol == PROTOCOL
 
 
 def test_a_worker_whose_version_was_not_stored_holds_the_protocol_back_until_it_reports() -> None:
-    """Releases before protocol 5 do not store the version, and a leader on etcd may have an empty disk."""
-    world, worker = upgraded_without_worker(4)
+    """A leader on etcd may have an empty disk."""
+    world, worker = upgraded_without_worker()
     server = led(world)
     server.crash()
     del server.disk.tables["meta"][KEY + worker.node_id]
@@ -78,32 +77,43 @@ def test_a_worker_whose_version_was_not_stored_holds_the_protocol_back_until_it_
     unknown = f"{worker.name} (offline, version unknown)"
     assert refusal(world) == f"this needs a newer version of meshcron on {unknown}"
     assert warnings(server) == [f"new features are unavailable until meshcron is upgraded on {unknown}"]
-    worker.build = Agent
+    worker.build = Newer
     worker.start()
     world.run_for(5)
-    assert isinstance(ask(world, DESCRIBED), JobResponse)
+    assert isinstance(ask(world, NEEDS_NEWER), JobResponse)
 
 
 def test_a_request_succeeds_as_soon_as_the_removal_of_the_offline_worker_has_begun() -> None:
     world, worker = upgraded_without_worker()
     ask(world, RemoveMember(worker.name))
     assert led(world).agent.state.member_of(worker.node_id) is not None
-    assert isinstance(ask(world, DESCRIBED), JobResponse)
+    assert isinstance(ask(world, NEEDS_NEWER), JobResponse)
 
 
-def test_an_offline_worker_does_not_block_a_key_rotation_and_is_reported_if_it_is_refused_afterwards() -> None:
-    """The rotation needs protocol 4. The report survives the server's restart, and ends with the worker's upgrade."""
-    world, worker = upgraded_without_worker(3)
-    server = led(world)
+def test_an_offline_worker_does_not_block_a_key_rotation() -> None:
+    world, _ = upgraded_without_worker()
     assert isinstance(ask(world, PutResource(Rotation().as_resource())), Resource)
-    world.halts = {}
+    assert led(world).agent.protocol == PROTOCOL
+
+
+def test_a_worker_that_has_gone_back_to_the_old_build_is_reported_if_it_is_refused() -> None:
+    """The report survives the server's restart, and ends with the worker's upgrade."""
+    world, worker = upgraded_without_worker()
+    server = led(world)
+    worker.build = Newer
     worker.start()
     world.run_for(5)
     worker.crash()
-    install(server, Agent)
+    assert isinstance(ask(world, NEEDS_NEWER), JobResponse)
+    world.halts = {}
+    worker.build = Agent
+    worker.start()
+    world.run_for(5)
+    worker.crash()
+    install(server, Newer)
     world.run_for(15)
     assert warnings(server) == [f"the cluster has refused {worker.name}, because its version of meshcron is too old"]
-    worker.build = Agent
+    worker.build = Newer
     worker.start()
     world.run_for(5)
     assert server.agent.is_heard(worker.node_id, server.now())
@@ -112,14 +122,14 @@ def test_an_offline_worker_does_not_block_a_key_rotation_and_is_reported_if_it_i
 
 def test_a_worker_that_disappears_soon_after_its_upgrade_is_named_until_its_trial_is_complete() -> None:
     world, worker = upgraded_without_worker()
-    worker.build = Agent
+    worker.build = Newer
     worker.start()
     world.run_for(5)
     assert warnings(led(world)) == []
     worker.crash()
     world.run_for(2 * TRIAL_SECONDS)
     expected = f"the upgrade is incomplete until the new version has run for ten minutes on {worker.name}"
-    assert (warnings(led(world)), led(world).agent.protocol) == ([expected], 5)
+    assert (warnings(led(world)), led(world).agent.protocol) == ([expected], PROTOCOL)
     worker.start()
     world.run_for(TRIAL_SECONDS + 5)
-    assert (warnings(led(world)), led(world).agent.protocol) == ([], UNASKED)
+    assert (warnings(led(world)), led(world).agent.protocol) == ([], PROTOCOL + 1)

@@ -12,8 +12,6 @@ import pytest
 from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.parents import Parents
 from meshcron.domain.constants import SECOND_US
-from meshcron.formats.protocol import Change
-from tests.simulation.builds import release
 from tests.simulation.options import OPTIONS
 from tests.simulation.outcomes.bodies import job_body
 from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
@@ -229,11 +227,9 @@ PARENTS = "job a second=10\njob b second=22\njob child parents=a,b"
 @pytest.mark.parametrize(
     "steps", ["23:58:00 slow a 80", "23:58:00 disable child\n23:58:17 enable child"], ids=["late", "enabled between"]
 )
-def test_the_check_notices_the_shifted_rounds_of_the_old_protocol(monkeypatch, machines, steps):
+def test_a_late_parent_or_a_child_that_is_enabled_between_its_parents_shifts_no_round(machines, steps):
     story = parse(f"{machines}\n{PARENTS}\n{steps}")
     assert violations(story) == []
-    monkeypatch.setattr("tests.simulation.host.Agent", release(Change.SCHEDULED_ROUNDS - 1))
-    assert "mixed" in {one.rule for one in violations(story)}
 
 
 def stored(name: str) -> Story:

@@ -7,7 +7,6 @@ import pytest
 from meshcron.core import events
 from meshcron.domain import commands
 from meshcron.formats.messages import RETIRED, Hello, Wait
-from meshcron.formats.protocol import UNASKED, Change
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import ask, led, put, recover, voters_are
@@ -15,9 +14,9 @@ from tests.simulation.scenes import ask, led, put, recover, voters_are
 pytestmark = pytest.mark.slow
 
 
-def with_late_member(*, protocol: int = UNASKED) -> tuple[Cluster, Host]:
+def with_late_member() -> tuple[Cluster, Host]:
     """Return a cluster of three voters and a worker, and a further replica that has joined last."""
-    world = Cluster(66, unasked=protocol)
+    world = Cluster(66)
     for at in range(4):
         world.add({}, can_vote=at < 3).start()
     voters_are(world, 3)
@@ -120,11 +119,3 @@ def test_machines_follow_the_recovery_of_a_member_that_joined_while_they_were_cu
     recover(unknown)
     world.heal()
     assert all_follow(world, unknown)
-
-
-def test_all_machines_follow_while_the_cluster_may_have_older_agents() -> None:
-    """Older agents always follow. If the others stopped the recovered agent, no majority might be left."""
-    world, retired = with_late_member(protocol=Change.ORIGINS - 1)
-    remove(world, retired)
-    recover(retired)
-    assert all_follow(world, retired)

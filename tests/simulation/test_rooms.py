@@ -17,7 +17,6 @@ from meshcron.domain.model import FORGET_AFTER_TAG
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SWITCHED_OFF_VOTERS
 from meshcron.domain.reasons import NAME_WAS_TAKEN
 from meshcron.formats import ledger_messages
-from meshcron.formats.protocol import Change
 from meshcron.runtime.status import AgentStatus
 from tests.simulation.mutations import Mutation, failure_message, mutate
 from tests.simulation.replay import replayed
@@ -235,21 +234,6 @@ def test_the_removal_of_a_machine_skips_its_waiting_run_without_an_alert(how):
     site.run_for(10)
     assert (pc.name, "skipped", "its agent was removed") in results(site, "update")
     assert (site.alerts("update"), site.status("update")) == ([], "ok")
-
-
-def test_nothing_is_inherited_before_protocol_9():
-    """An older replica would compute another state."""
-    site = Site(1, 1, 2)
-    site.world.unasked = Change.TAKEN_NAMES - 1
-    site.boot(site.servers + site.pcs)
-    site.run_for(8)
-    site.power_off(site.pcs[:1])
-    site.run_for(4)
-    site.add_once("update")
-    site.run_for(NAME_SILENCE_S)
-    site.power_on(site.pcs[:1], is_empty=True)
-    site.run_for(10)
-    assert (site.pcs[0].name, "skipped", "its agent was removed") in results(site, "update")
 
 
 def a_pc_with_a_read_only_root_misses_every_run():

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from meshcron.core.effects import Effect, Send, SendJoinRequest
 from meshcron.domain import commands
 from meshcron.formats.messages import RosterChange, RosterNews
-from tests.simulation.builds import Older, install
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.many_members import SETTLE_SECONDS, Crowd, costs
@@ -116,19 +115,6 @@ def test_a_member_that_missed_a_change_gets_the_full_member_list() -> None:
     assert len(deaf.agent.roster()) == 14
     assert_all_agree(world)
     assert earlier & lists.whole.keys() == {deaf.node_id}
-
-
-def test_an_older_agent_gets_only_full_member_lists() -> None:
-    """An older agent does not know the RosterChange message, and would drop it."""
-    world, (old, new, *_) = twelve(3)
-    install(old, Older)
-    world.run_for(6)  # until the replicas know its new ports and its protocol
-    lists = RosterCounter(world)
-    world.add(can_vote=False).start()
-    world.run_for(3)
-    assert_all_agree(world)
-    assert (bool(lists.whole[old.node_id]), lists.changes[old.node_id]) == (True, 0)
-    assert (lists.whole[new.node_id], bool(lists.changes[new.node_id])) == (0, True)
 
 
 @pytest.mark.parametrize("role", ["leader", "no replica"])

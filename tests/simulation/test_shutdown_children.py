@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from tests.simulation.scenes import formed_cluster, put
+from tests.simulation.scenes import put
 from tests.simulation.standalone_scenes import WORKERS
 from tests.simulation.test_shutdowns import SERVER, boot, events, home, shut_down, start
 
@@ -101,12 +99,3 @@ def test_other_children_do_not_wait_for_the_boot(more, expected):
     shut_down(site)
     site.run(3)
     assert [one.status for one in site.records(cleanup)] == [expected]
-
-
-def test_before_protocol_8_the_child_keeps_its_own_deadline(monkeypatch):
-    monkeypatch.setattr("tests.simulation.standalone_scenes.formed_cluster", partial(formed_cluster, unasked=7))
-    site = home()
-    start(site)
-    cleanup = add_cleanup(site)
-    shut_down(site)
-    assert statuses_after_boot(site, cleanup) == [Status.SKIPPED]

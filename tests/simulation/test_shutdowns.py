@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from meshcron.domain.constants import SECOND_US
@@ -11,7 +9,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.reasons import MACHINE_RESTARTED
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from tests.simulation.scenes import formed_cluster, led, put, run_now
+from tests.simulation.scenes import led, put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
 pytestmark = pytest.mark.usefixtures("prompt_recoveries")
@@ -196,18 +194,6 @@ def test_a_standalone_run_is_reported_and_retried_after_the_boot(site):
     site.run(20)
     boot(site)
     assert results(site, uid) == [INTERRUPTED, SUCCEEDED]
-
-
-def test_before_protocol_7_the_run_is_reported_after_the_boot(monkeypatch):
-    monkeypatch.setattr("tests.simulation.standalone_scenes.formed_cluster", partial(formed_cluster, unasked=6))
-    site = home()
-    backup = start(site)
-    assert site.worker.agent.protocol == 6
-    shut_down(site, code=0)
-    site.run(5)
-    assert results(site, backup) == [(Status.RUNNING, "")]
-    boot(site)
-    assert results(site, backup) == [INTERRUPTED]
 
 
 @pytest.mark.parametrize("is_leader", [False, True])

@@ -96,8 +96,8 @@ def every_ending_scenario() -> None:
 
 def nothing_starts_scenario(offline_s: float) -> None:
     """Skip runs in three ways: an order arrives too late, the agent is offline at the due time (and returns before or
-    after the run is lost), or a pause stops the tick. Newer protocols would start such runs again."""
-    world = scenes.formed_cluster(72, unasked=2)
+    after the run is lost), or a pause stops the tick."""
+    world = scenes.formed_cluster(72)
     where = scenes.follower(world)
     with scenes.changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 2 * SECOND_US):
         uid = scenes.put(world, "tick", "* * * * * *", tags={"at": str(where.number)}, concurrency="allow")
@@ -115,7 +115,7 @@ def nothing_starts_scenario(offline_s: float) -> None:
         world.run_for(5)
         scenes.ask(world, commands.SetPaused(paused=False))
     reasons = {one.reason for one in scenes.runs_of(world, uid)}
-    assert {"late", "stopped"} <= reasons, reasons
+    assert {"agent down: a later run makes up for it", "paused"} <= reasons, reasons
     scenes.at_end(world)
 
 

@@ -1,4 +1,4 @@
-"""Rolling upgrades: agents of protocols n and n + 1 in one cluster (fault 48)."""
+"""Rolling upgrades: this build and the next one in one cluster (fault 48). A new cluster starts at OLDEST."""
 
 from __future__ import annotations
 
@@ -10,17 +10,16 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.domain.commands import JobResponse, PutJob, PutResource, SetPaused
+from meshcron.domain.commands import JobResponse, PutJob
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Job, Resource
-from meshcron.domain.pauses import Paused
+from meshcron.domain.model import Job
 from meshcron.errors import Conflict, NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, protocol_of
+from meshcron.formats.protocol import OLDEST, PROTOCOL, protocol_of
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
-from tests.simulation.builds import Older, install
+from tests.simulation.builds import Newer, install, release
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import ask, at_end, follower, formed_cluster, led, put, voters_are
@@ -73,7 +72,7 @@ def test_the_new_protocol_is_not_used_until_the_last_agent_is_upgraded() -> None
                 host.start()
         world.run_for(4)
         assert not anything_new(world)
-        assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
+        assert {host.agent.protocol for host in world.hosts} == {PROTOCOL}
     upgrade(world, last)
     assert [new_keys_on(host) for host in world.hosts] == [NEW_KEYS] * 3
     assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
@@ -144,11 +143,8 @@ class AnnouncesNewProtocol(Agent):
         self.known.profile = lambda: replace(honest(), protocol=NEXT.protocol)
 
 
-class LacksNewEntries(Agent):
-    """A build that claims to support the new protocol, but does not know its entries."""
-
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=NEXT.protocol)), loaded)
+LacksNewEntries = release(NEXT.protocol)
+"""A build that claims to support the new protocol, but does not know its entries."""
 
 
 @pytest.mark.slow
@@ -217,14 +213,6 @@ def test_the_protocol_is_not_raised_while_a_voter_is_offline() -> None:
     at_end(world)
 
 
-class Newer(Agent):
-    """A build of protocol 2, in which the `owner` field of a job is new."""
-
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        newer = ProtocolSchema(FIRST + 1, entries.decode, fields={Job: {"owner": FIRST + 1}})
-        super().__init__(replace(settings, protocol_schema=newer), loaded)
-
-
 def test_the_ledger_rejects_an_entry_that_needs_a_newer_protocol_than_the_cluster_uses() -> None:
     """This is a safety net, in case the leader forgets to check that all members can read the entry."""
     world = formed_cluster(13, hosts=1)
@@ -253,9 +241,10 @@ def test_a_request_that_needs_a_newer_protocol_names_the_outdated_agent() -> Non
     """With two new agents and an old one, a job with a new field is refused, and other jobs work. Once the old agent is
     upgraded, the same request succeeds and raises the protocol."""
     world = formed_cluster(11)
+    put(world, "first", "@manually")
     old = follower(world)
     for host in world.hosts:
-        install(host, Older if host is old else Newer)
+        install(host, Agent if host is old else Newer)
         world.run_for(4)
     for _ in range(3):
         if led(world) is not old:
@@ -271,16 +260,17 @@ def test_a_request_that_needs_a_newer_protocol_names_the_outdated_agent() -> Non
     put(world, "tick")
     install(old, Newer)
     world.run_for(4)
-    assert {host.agent.protocol for host in world.hosts} == {FIRST}
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL}
     assert isinstance(ask(world, PutJob(job)), JobResponse)
     world.run_for(2)
-    assert {host.agent.protocol for host in world.hosts} == {FIRST + 1}
+    assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
     at_end(world)
 
 
 @pytest.mark.slow
 def test_an_offline_voter_that_has_reported_the_new_version_does_not_block_a_request() -> None:
     world = formed_cluster(14)
+    put(world, "first", "@manually")
     for host in world.hosts:
         install(host, Newer)
         world.run_for(4)
@@ -291,7 +281,7 @@ def test_an_offline_voter_that_has_reported_the_new_version_does_not_block_a_req
     assert isinstance(ask(world, PutJob(job)), JobResponse)
     off.start()
     world.run_for(4)
-    assert protocols(world) == {FIRST + 1}
+    assert protocols(world) == {NEXT.protocol}
     at_end(world)
 
 
@@ -299,7 +289,7 @@ def test_an_offline_voter_that_has_reported_the_new_version_does_not_block_a_req
 def test_an_old_agent_joins_a_cluster_of_new_ones() -> None:
     """An old agent can join as long as no job uses a feature of the newer protocol."""
     world = Cluster(12)
-    for build in (Newer, Newer, Older):
+    for build in (Newer, Newer, Agent):
         world.add({})
         world.hosts[-1].build = build
     for host in world.hosts:
@@ -333,45 +323,53 @@ def test_a_new_cluster_adopts_the_newest_protocol_with_its_first_job(on_etcd: bo
     world = Cluster(15, replace(SHORT, agreed_us=5 * SECOND_US), on_etcd=on_etcd)
     server, worker = world.add({}), world.add({}, can_vote=False)
     for host in world.hosts:
+        host.build = Newer
         host.start()
     world.run_for(20)
-    assert protocols(world) == {4 if on_etcd else FIRST}
+    assert protocols(world) == {OLDEST}
     # A stopped worker counts with its last known version.
     if not is_online:
         worker.crash()
-        install(server, Agent)
+        install(server, Newer)
         led(world, 20)
         world.run_for(1)
     put(world, "tick")
-    assert server.agent.protocol == PROTOCOL_SCHEMA.unasked
+    assert server.agent.protocol == NEXT.protocol
     at_end(world)
 
 
-def test_a_new_member_counts_with_the_version_in_its_join_request() -> None:
-    world = formed_cluster(15, hosts=1)
-    leader, worker = world.hosts[0], world.add({}, can_vote=False)
+def with_silent_new_member() -> tuple[Cluster, Host, Host]:
+    """Return a cluster of the next build, its leader, and a worker that has stopped before its first heartbeat."""
+    world = Cluster(15)
+    leader = world.add({})
+    leader.build = Newer
+    leader.start()
+    voters_are(world, 1)
+    worker = world.add({}, can_vote=False)
+    worker.build = Newer
     worker.start()
     assert world.run_until(lambda: leader.agent.state.member_of(worker.node_id) is not None, 20)
     worker.crash()
-    put(world, "tick", description="Needs protocol 6")
+    return world, leader, worker
+
+
+def test_a_new_member_counts_with_the_version_in_its_join_request() -> None:
+    world, leader, worker = with_silent_new_member()
+    put(world, "tick", owner="web")
     assert leader.agent.ring.beat_of(worker.node_id) is None
-    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+    assert protocols(world) == {NEXT.protocol}
 
 
 def test_the_protocol_version_is_raised_once_a_new_member_has_sent_its_first_heartbeat() -> None:
     """The leader has restarted since the join request, so the member's version is unknown at the first job."""
-    world = formed_cluster(15, hosts=1)
-    leader, worker = world.hosts[0], world.add({}, can_vote=False)
-    worker.start()
-    assert world.run_until(lambda: leader.agent.state.member_of(worker.node_id) is not None, 20)
-    worker.crash()
-    install(leader, Agent)
+    world, leader, worker = with_silent_new_member()
+    install(leader, Newer)
     led(world, 20)
     put(world, "tick")
-    assert protocols(world) == {FIRST}
+    assert protocols(world) == {OLDEST}
     worker.start()
     world.run_for(5)
-    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+    assert protocols(world) == {NEXT.protocol}
 
 
 def test_the_protocol_version_is_raised_even_if_the_upgraded_members_are_never_online_together() -> None:
@@ -380,126 +378,80 @@ def test_the_protocol_version_is_raised_even_if_the_upgraded_members_are_never_o
     world = Cluster(15, replace(SHORT, agreed_us=20 * SECOND_US))
     server, nas, laptop = world.add({}), world.add({}, can_vote=False), world.add({}, can_vote=False)
     for host in world.hosts:
-        host.build = Previous
         host.start()
     voters_are(world, 1)
     world.run_for(2)
     put(world, "tick")
     for host in (nas, laptop):
         host.crash()
-        host.build = Agent
+        host.build = Newer
     # Each worker is online for less than the waiting period before a raise.
     for host in (nas, laptop, nas, laptop):
-        assert protocols(world) == {3}
-        install(server, Agent)
+        assert protocols(world) == {PROTOCOL}
+        install(server, Newer)
         world.run_for(20)
         host.start()
         world.run_for(15)
         host.crash()
-    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+    assert protocols(world) == {NEXT.protocol}
     at_end(world)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_heard", [True, False])
 def test_the_protocol_is_not_raised_while_a_member_has_an_older_build(is_heard: bool) -> None:
-    """One member runs the first release, and is online or offline. A raised protocol would lock it out, so the protocol
+    """One member runs the old build, and is online or offline. A raised protocol would lock it out, so the protocol
     rises only after its upgrade."""
-    world = cluster_of(16, Agent, Agent, Older)
+    world = cluster_of(16, Newer, Newer, Agent)
     old = world.hosts[2]
+    assert led(world) is not old
     put(world, "tick")
     if not is_heard:
         old.crash()
     world.run_for(60)
-    assert {host.agent.protocol for host in world.hosts if host.is_up} == {FIRST}
+    assert {host.agent.protocol for host in world.hosts if host.is_up} == {OLDEST}
     if is_heard:
         old.crash()
-    old.build = Agent
+    old.build = Newer
     old.start()
     world.run_for(15)
-    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
+    assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
     at_end(world)
-
-
-class Previous(Agent):
-    """A build of protocol 3, like the release 8034c91."""
-
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=3, unasked=3)), loaded)
 
 
 @pytest.mark.slow
-def test_a_cluster_of_mixed_versions_uses_the_highest_protocol_that_all_members_support() -> None:
-    """One member supports protocols up to 3, and the others support newer ones. The cluster moves from protocol 1 to
-    protocol 3."""
-    world = cluster_of(15, Previous, Agent, Agent)
-    old = world.hosts[0]
-    assert led(world) is not old
-    put(world, "tick")
-    world.run_for(15)
-    assert {host.agent.protocol for host in world.hosts} == {3}
-    install(old, Agent)
-    world.run_for(4)
-    assert {host.agent.protocol for host in world.hosts} == {3}, "no time is left to undo the upgrade"
-    world.run_for(10)
-    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
-    at_end(world)
-
-
-@pytest.mark.parametrize(("build", "is_up"), [(Agent, True), (Previous, True), (Previous, False)])
-def test_pausing_the_cluster_works_even_if_a_worker_has_an_older_version(build: type[Agent], is_up: bool) -> None:
-    """The pause option `allow_new_jobs` needs a newer protocol version than the worker supports. The cluster is paused
-    without that option, so that the worker can stay a member."""
+def test_the_protocol_is_raised_only_after_the_last_member_has_tried_the_new_build() -> None:
+    """Until then, every machine can go back."""
     world = cluster_of(15, Agent, Agent, Agent)
-    fourth = world.add(can_vote=False)
-    fourth.build = build
-    fourth.start()
-    world.run_for(2)
-    if not is_up:
-        fourth.crash()
-        world.run_for(60)
-    assert ask(world, SetPaused(True, by="anna", allow_new_jobs=True)) is True
-    state = led(world).agent.state
-    assert len(state.members) == 4
-    assert (state.protocol >= 4) is (build is Agent)
-    assert state.paused_parts.get("", Paused()).allow_new_jobs is (build is Agent)
-
-
-@pytest.mark.parametrize(
-    ("build", "is_online", "protocol"), [(Agent, True, 4), (Previous, True, 3), (Previous, False, 3)]
-)
-def test_adding_a_receiver_raises_the_protocol_version_only_if_every_worker_supports_it(
-    build: type[Agent], is_online: bool, protocol: int
-) -> None:
-    """Adding a receiver normally moves the cluster to protocol 4 at once. That must not happen if it could exclude a
-    worker with an older version."""
-    world = formed_cluster(18, hosts=1)
-    worker = world.add({}, can_vote=False)
-    worker.build = build
-    worker.start()
-    assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20)
-    if not is_online:
-        worker.crash()
-    world.run_for(3)
-    receiver = Resource("receiver", "ops", '{"kind": "mail", "to": "ops@example.org"}')
-    assert isinstance(ask(world, PutResource(receiver)), Resource)
-    assert led(world).agent.protocol == protocol
+    put(world, "tick")
+    old = world.hosts[0]
+    for host in world.hosts[1:]:
+        install(host, Newer)
+        world.run_for(4)
+    world.run_for(15)
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL}
+    install(old, Newer)
+    world.run_for(4)
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL}, "no time is left to undo the upgrade"
+    world.run_for(10)
+    assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
+    at_end(world)
 
 
 @pytest.mark.slow
 def test_the_protocol_is_not_raised_until_an_offline_old_machine_is_upgraded() -> None:
     """The machine had the old version when it was last online, so a raised protocol would lock it out."""
-    world = cluster_of(17, Previous, Previous, Previous)
+    world = cluster_of(17, Agent, Agent, Agent)
     put(world, "tick")
     off = follower(world)
     off.crash()
     for host in world.hosts:
         if host is not off:
-            install(host, Agent)
+            install(host, Newer)
     world.run_for(60)
-    assert protocols(world) == {3}
-    off.build = Agent
+    assert protocols(world) == {PROTOCOL}
+    off.build = Newer
     off.start()
     world.run_for(15)
-    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+    assert protocols(world) == {NEXT.protocol}
     at_end(world)
