@@ -1,4 +1,4 @@
-"""The persistent state of one agent: the SQLite database, its migrations, and the detection of damage.
+"""The persistent state of one agent: the SQLite database, and the detection of damage.
 
 Start with DESIGN.md, then `store.py`.
 """

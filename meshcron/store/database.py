@@ -23,8 +23,10 @@ from meshcron.files import rename_durably, write_new
 from meshcron.store.errors import damaged, describe_error
 from meshcron.store.files.page_sums import PageSums, pages_of
 from meshcron.store.files.wal import WalIndex, WalPosition, images
-from meshcron.store.migrations import VERSION, migrate
 from meshcron.store.statements import schema
+
+VERSION = 6
+"""The version of schema.sql, in PRAGMA user_version. Every release has this one."""
 
 DATABASE = "database"
 WAL = "database-wal"
@@ -65,7 +67,7 @@ class Database:
         rename_durably(beside, self.path)
 
     def open(self) -> None:
-        """Open both connections, and migrate an older schema.
+        """Open both connections.
 
         The caller must have checked the files first (inspection.py). Raises DamagedStore, StartRefused.
         """
@@ -78,7 +80,6 @@ class Database:
             self.writer = _writing(self.path)
             self._close = weakref.finalize(self, _close_all, self.writer, self.reader, self.index)
             self.index.open()
-            migrate(self.writer)
 
     def reach(self) -> WalPosition:
         """Return the position of the last commit in the WAL. Only for the writer thread. Raises ValueError."""

@@ -14,12 +14,11 @@ from pathlib import Path
 from meshcron.domain.reasons import shortlist
 from meshcron.errors import StartRefused
 from meshcron.formats.rows import BallotRow
-from meshcron.store.database import DATABASE, SUMS, WAL
+from meshcron.store.database import DATABASE, SUMS, VERSION, WAL
 from meshcron.store.errors import damaged
 from meshcron.store.files.hard_state import HardState
 from meshcron.store.files.page_sums import PageSums
 from meshcron.store.files.wal import WalScan, images, scan
-from meshcron.store.migrations import VERSION
 
 _SQLITE = b"SQLite format 3\0"
 _VERSION_AT = slice(60, 64)  # PRAGMA user_version in the header of page 1
@@ -30,7 +29,7 @@ _HALF_WAY = 1 << 31
 def inspect(data_dir: Path, recorded: HardState) -> WalScan:
     """Check the database files against their checksums and the hard state, and return the durable content of the WAL.
 
-    Raises DamagedStore, and StartRefused if a newer version wrote the database.
+    Raises DamagedStore, and StartRefused if the database has another version.
     """
     database, wal = data_dir / DATABASE, data_dir / WAL
     if not database.exists():
@@ -45,6 +44,7 @@ def inspect(data_dir: Path, recorded: HardState) -> WalScan:
     sums.open()
     if wrong := sums.wrong_pages(database, found.pages):
         raise damaged(database, f"{_pages(wrong)} corrupt (checksum mismatch)")
+    refuse_unknown(database, wal, found)
     return found
 
 
@@ -86,17 +86,27 @@ def rolled_back(recorded: HardState, ballot: BallotRow, last_index: int) -> str:
 
 
 def refuse_newer(database: Path, wal: Path, found: WalScan) -> None:
-    """Raise StartRefused if a newer meshcron wrote the database.
-
-    Reads the version from the first page, without SQLite.
-    """
-    head = _first_page(database, wal, found)
-    version = int.from_bytes(head[_VERSION_AT], "big")
-    if head.startswith(_SQLITE) and version > VERSION:
+    """Raise StartRefused if a newer meshcron wrote the database. Its page checksums may have another format too."""
+    if (version := _version(database, wal, found)) is not None and version > VERSION:
         raise StartRefused(
-            f"{database}: version {version} was written by a newer meshcron; this one reads up to {VERSION}. "
+            f"{database}: version {version} was written by a newer meshcron; this one reads only {VERSION}. "
             "Nothing was changed; install the newer one again."
         )
+
+
+def refuse_unknown(database: Path, wal: Path, found: WalScan) -> None:
+    """Raise StartRefused for a version below VERSION. Verify the first page first, because damage can lower it."""
+    if (version := _version(database, wal, found)) is not None and version < VERSION:
+        raise StartRefused(
+            f"{database}: no release of meshcron has written version {version}; this one reads only {VERSION}. "
+            "Nothing was changed; restore a backup, or use another data directory."
+        )
+
+
+def _version(database: Path, wal: Path, found: WalScan) -> int | None:
+    """Read the version from the first page, without SQLite. None if that page has no SQLite header."""
+    head = _first_page(database, wal, found)
+    return int.from_bytes(head[_VERSION_AT], "big") if head.startswith(_SQLITE) else None
 
 
 def _first_page(database: Path, wal: Path, found: WalScan) -> bytes:

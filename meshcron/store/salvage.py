@@ -21,9 +21,8 @@ from meshcron.store.database import DATABASE, PAGE_BYTES, SHM, SUMS, WAL, create
 from meshcron.store.files.hard_state import HardState, HardStateFile
 from meshcron.store.files.page_sums import PageSums
 from meshcron.store.files.wal import WalScan, copy_repaired, scan
-from meshcron.store.inspection import refuse_newer
+from meshcron.store.inspection import refuse_newer, refuse_unknown
 from meshcron.store.log import LogBase, intact_rows, log_end, read_base, write_base, write_entries
-from meshcron.store.migrations import migrate
 from meshcron.store.shapes import BY_TABLE, SHAPES, Shape, SqlValue
 from meshcron.store.statements import upsert
 from meshcron.store.store import HARD_STATE
@@ -165,7 +164,7 @@ def salvage(data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogB
     `label`. `applied` extracts the last applied log entry from the `meta` table, and raises KeyError or ValueError if
     the table lacks it.
 
-    Raises StartRefused, without changing anything, if too little is left or a newer version wrote the database. After a
+    Raises StartRefused, without changing anything, if too little is left or the database has another version. After a
     crash during the salvage, all old files still exist, and the next start rejects the directory as damaged.
     """
     recorded = _read_hard_state(data_dir / HARD_STATE)
@@ -218,6 +217,8 @@ def _copy(data_dir: Path, work: Path) -> _Source:
     found = scan(wal)
     refuse_newer(database, wal, found)
     source = _source(data_dir, found)
+    if 1 not in source.bad_pages:
+        refuse_unknown(database, wal, found)
     shutil.copyfile(database, work / DATABASE)
     with (work / DATABASE).open("r+b") as file:
         for number in source.bad_pages:
@@ -252,7 +253,6 @@ def _rescue(work: Path, recorded: HardState, applied: Callable[[dict[str, str]],
     fresh, sums = work / "fresh", PageSums(work / SUMS)
     create_empty(fresh, sums)
     with closing(_connect(work / DATABASE)) as source, closing(_connect(fresh)) as target:
-        migrate(source)
         target.execute("BEGIN")
         # An outdated mark of a standalone job could repeat a run. Without one, the leader sends the job again.
         shapes = (shape for shape in SHAPES.values() if shape.table != "standalone")

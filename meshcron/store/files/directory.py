@@ -84,7 +84,7 @@ class _NodeFile(Struct, frozen=True, kw_only=True):
     started: bool | UnsetType = UNSET
     """True once a start has created all other files.
 
-    Excluded from `check`, like the next field, so that older versions can read the file.
+    Excluded from `check`, like the next field, because a stored file may lack both.
     """
     fuse_path: str | UnsetType = UNSET
     """Where the directory is, if that is on a FUSE file system. Its inode may then change at any time."""
@@ -206,7 +206,7 @@ class DataDirectory:
     def has_started(self) -> bool:
         """Whether this agent has ever completed a start. If so, other agents may rely on the votes that it has stored.
 
-        Returns False if only older versions, which did not record this, have used the directory. Raises StartRefused.
+        Returns False if node.json lacks the field `started`. Raises StartRefused.
         """
         kept = self._read()
         return kept is not None and kept.started is True

@@ -72,7 +72,7 @@ def take_snapshot(agent: Any) -> list[Chunk]:
         snapshot.close()
 
 
-def install(agent: Any, base: LogBase, chunks: list[Chunk]) -> None:
+def install(agent: Any, base: LogBase | None, chunks: list[Chunk]) -> None:
     agent.submitted += 1
     agent.writer.install(agent.submitted, base, chunks)
     agent.wait(lambda: agent.persisted[-1:] == [agent.submitted])
@@ -115,6 +115,22 @@ def test_installing_a_snapshot_replaces_the_catalog_but_not_local_state(agent: A
     every = {"newest_first": True, "offset": 0, "limit": 999}
     assert other.store.tables.executions(1, **every) == agent.store.tables.executions(1, **every)
     assert other.store.log_base == end
+
+
+def test_a_snapshot_without_a_base_replaces_the_catalog_and_keeps_the_log(agent: Any, other: Any, build: Any) -> None:
+    fill(agent, build)
+    chunks, rows = take_snapshot(agent), build.entries(30)
+    other.write(*rows, MetaRow("stale", "x"), build.execution(999))
+    other.write(LogCut(4))
+    end = other.store.log_end
+    install(other, None, chunks)
+    assert other.store.log_end == end
+    more = build.entries(2, after=end)
+    other.write(*more)
+    other.crash()
+    assert other.start().loaded.log == [*rows[4:], *more]
+    assert other.store.log_base.index == 4
+    assert take_snapshot(other) == chunks
 
 
 def test_equal_catalogs_give_identical_snapshot_chunks(agent: Any, other: Any, build: Any) -> None:
@@ -283,8 +299,7 @@ def test_a_snapshot_limited_to_recent_history_never_contains_only_part_of_a_run(
 
 
 def test_a_token_limited_to_certain_jobs_keeps_that_limit_in_a_snapshot() -> None:
-    """An older version would ignore the list of jobs, and let the token run any job. The snapshot therefore stores the
-    token's hash in a form that an older version cannot match."""
+    """The limit is stored in the column of the hash, so that nothing can separate them."""
     row = TokenRow(Token(id="t", name="t", role="local", sha256="hash", created_wall_us=1, jobs=(7, 12)))
     values = BY_TABLE["tokens"].values(row)
     assert rows_of("tokens", msgspec.json.encode([values])) == [row]

@@ -169,7 +169,7 @@ def test_node_json_remembers_that_the_agent_has_started_until_it_gets_a_new_iden
     data.mark_started()
     assert data.has_started()
     assert data.identity(no_new_identity) == identity_factory("a")()
-    # The checksum does not cover the flag, so older versions can still read the file.
+    # The checksum does not cover the flag, because a stored file may lack it.
     assert json.loads((data.path / "node.json").read_bytes()) == first | {"started": True}
     data.rename(identity_factory("b")())
     assert not data.has_started()
