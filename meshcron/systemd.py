@@ -75,7 +75,7 @@ def restarts_agent() -> bool:
 
 
 def is_service() -> bool:
-    """Whether this agent was started as a service. The unit of the first release shows that only by its journal."""
+    """Whether this agent was started as a service. A unit without `Type=notify` shows that only by its journal."""
     return waits_for_start() or is_replaced() or is_journal(2)
 
 

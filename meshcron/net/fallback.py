@@ -1,9 +1,8 @@
 """Lets two agents work together if only one of them can connect to the other.
 
 Both then renew an agreement about once a second, with a `HeartbeatWanted` that has `topics`. It says: "I read the
-connection on which this arrives; send me a copy of what you publish under these topics". An older agent never sends
-one, and so is never sent anything on its own connection, which it does not read. Agents that can connect to each other
-exchange none.
+connection on which this arrives; send me a copy of what you publish under these topics". Agents that can connect
+to each other exchange none.
 """
 
 from __future__ import annotations
@@ -31,8 +30,6 @@ class Fallback:
         self._route = b""
         self.credit = 0
         """How many more messages may be sent on `route` before the next renewal."""
-        self.reads_packed = False
-        """Whether the agent at the other end of `route` reads packed messages."""
         self._request = HeartbeatWanted()
         self._heard_at = self._routed_at = self._sent_at = -inf
         self._missed_since = self._lacking_since = inf
@@ -60,7 +57,6 @@ class Fallback:
             if self.route not in (b"", route):
                 return
             self._route, self._routed_at, self.credit = route, self._clock(), MESSAGES_PER_RENEWAL
-            self.reads_packed = request.reads_packed
         self._request, self._heard_at = request, self._clock()
 
     def on_message(self) -> None:

@@ -98,7 +98,6 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
         usable.sort(key=lambda name: ("running" not in flags[name], name not in routed))
         found = [address for name in usable for address in interfaces[name]]
         virtual = {address for name in interfaces if VIRTUAL.match(name) for address in interfaces[name]}
-        # An agent of the first release connects only to the first address, and listens only on IPv4.
         return sorted(found, key=lambda address: (address in virtual, ":" in address.host))
     by_host = {address.host: address for some in interfaces.values() for address in some}
     chosen: list[OwnAddress] = []

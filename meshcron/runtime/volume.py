@@ -1,7 +1,7 @@
 """Detects that the volume of a data directory is not mounted.
 
 The directory then looks new, and an agent would create an empty cluster below the mount point. So a service records the
-mount point outside the volume. Until there is a record, as just after an upgrade, /etc/fstab is used.
+mount point outside the volume. Until there is a record, /etc/fstab is used.
 """
 
 from __future__ import annotations

@@ -118,7 +118,7 @@ class Reporter:
     async def _ask(self, node_id: str) -> Results:
         """Ask a member to probe this agent's ports.
 
-        Returns nothing if the call cannot get through, or the member's version is too old.
+        Returns nothing if the call cannot get through.
         """
         beat = self._agent.ring.beat_of(node_id)
         if not self._mesh.is_connected(node_id) or (beat is not None and self._own in beat.unreached):

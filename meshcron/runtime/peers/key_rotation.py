@@ -164,8 +164,7 @@ class KeyRotation:
     async def _ask(self, node_id: str, body: bytes = b"") -> KeyReport | None:
         """Ask a member which cluster key it uses, and deliver the new key in `body`, if any.
 
-        Returns None if the member does not respond. Returns an empty report if it rejects the call, as older versions
-        do.
+        Returns None if the member does not respond. Returns an empty report if it rejects the call.
         """
         try:
             response = await self._calls.ask(node_id, KEY, "", {}, body)
@@ -191,7 +190,7 @@ class KeyRotation:
             old, new = self._newest, new_key()
             self._check(old, fingerprint)
             if (KIND, NAME) not in self._agent.state.resources:
-                # This raises the protocol version, or names the machines to upgrade, before anything else changes.
+                # The compare-and-swap below needs a stored resource.
                 await self._service.write(Resource, PutResource(Rotation().as_resource()))
             before = self._agent.state.resources[KIND, NAME]
             await self._keyring.prepare_rotation(Vault(new.derive(LABEL)))

@@ -86,7 +86,7 @@ class ExecutionDirectories:
         for path in self._spare.iterdir():
             if path.stat().st_uid == os.geteuid():
                 self._outputs.append(path.name)
-            else:  # up to 0.2.0, an output belonged to the job's user
+            else:  # a stored output of 0.2.0 or earlier belongs to the job's user
                 path.unlink()
 
     def _make(self) -> None:

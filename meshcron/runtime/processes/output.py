@@ -180,14 +180,8 @@ class OutputFile:
         return os.fstat(self._fd).st_uid == os.geteuid() and self.has_writers() is False
 
     def measure(self) -> None:
-        """Refresh the cached file size.
-
-        A job that was started by 0.2.0 has the file itself, and empties it by opening /dev/stderr with `>`.
-        """
-        size = os.fstat(self._fd).st_size
-        if size < self._size:
-            self._gap = None
-        self._size = size
+        """Refresh the cached file size."""
+        self._size = os.fstat(self._fd).st_size
 
     def keep_bounded(self) -> bool:
         """Free the middle of the file if it exceeds the size limit, and return whether that happened.

@@ -33,6 +33,8 @@ class LastingProblem(Struct, frozen=True):
     subject: str
     text: str
     """What is wrong, and the remedy."""
+    is_urgent: bool = False
+    """True if it is sent at once, and only once."""
 
 
 class Reminder(Struct):
@@ -56,6 +58,9 @@ class ReminderSchedule:
     def encode(self) -> bytes:
         return msgspec.json.encode(list(self._reminders.values()))
 
+    def has(self, problem: LastingProblem) -> bool:
+        return (problem.machine, problem.subject) in self._reminders
+
     def observe(
         self, problems: Sequence[LastingProblem], silent: Collection[str], wall_us: int
     ) -> list[LastingProblem]:
@@ -71,9 +76,9 @@ class ReminderSchedule:
             if not reminder.sent or wall_us - reminder.absent_since_wall_us >= FORGET_US:
                 del self._reminders[key]
 
-        earliest_us = wall_us + WAITS_US[0]
         waits_us: dict[LastingProblem, int] = {}
         for key, problem in present.items():
+            earliest_us = wall_us if problem.is_urgent else wall_us + WAITS_US[0]
             reminder = self._reminders.setdefault(key, Reminder(*key, due_wall_us=earliest_us))
             if reminder.absent_since_wall_us:  # it has returned, and must last for a day again
                 reminder.due_wall_us = max(reminder.due_wall_us, earliest_us)
@@ -94,7 +99,7 @@ class ReminderSchedule:
         """Count a message that a receiver has accepted, and plan the next."""
         for problem in problems:
             reminder = self._reminders[problem.machine, problem.subject]
-            reminder.sent += 1
+            reminder.sent = len(WAITS_US) if problem.is_urgent else reminder.sent + 1
             if reminder.sent < len(WAITS_US):
                 reminder.due_wall_us = wall_us + WAITS_US[reminder.sent]
 

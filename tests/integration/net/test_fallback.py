@@ -132,10 +132,7 @@ async def test_a_closed_peer_keeps_publishing_while_data_arrives_instead_of_rene
         assert not agreement.wants("t")
 
 
-@pytest.mark.parametrize("reads_packed", [True, False])
-async def test_a_closed_peer_gets_only_single_frames_unless_it_is_too_old_to_read_them(
-    monkeypatch: pytest.MonkeyPatch, *, reads_packed: bool
-) -> None:
+async def test_a_closed_peer_gets_only_single_frames(monkeypatch: pytest.MonkeyPatch) -> None:
     """libzmq aborts the receiver if its connection closes between two frames of a message."""
     message = replace(append(), payload=tuple(b"%0300d" % number for number in range(900)))
     frame_counts = []
@@ -148,11 +145,8 @@ async def test_a_closed_peer_gets_only_single_frames_unless_it_is_too_old_to_rea
     monkeypatch.setattr(Unpacker, "take", counted)
     async with stations("ab", start=False) as (a, b):
         await one_way(a, b)
-        if not reads_packed:
-            monkeypatch.setattr(b.transport, "_renew", lambda _node_id: None)
-            assert b.transport.send("a", HeartbeatWanted(()))
-            await until(lambda: not a.transport._fallbacks["b"].reads_packed)
         assert all(a.transport.send("b", message) for _ in range(16))
         await until(lambda: len(b.heard) == 16)
         assert b.messages("a") == [message] * 16
-        assert max(frame_counts) == (1 if reads_packed else 901)
+        assert max(frame_counts) == 1
+        assert a.transport._fallbacks["b"]._request.reads_packed  # 0.9.0 packs its messages only if this is set

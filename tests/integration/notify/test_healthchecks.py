@@ -26,8 +26,8 @@ def test_a_test_notification_does_not_mark_a_failed_check_as_up(path: str) -> No
 
 
 def test_healthchecks_gets_a_success_ping_for_a_successful_run_that_printed_output() -> None:
-    """A job is set to notify whenever it prints output. Before protocol 4, its successful run causes an `output` event.
-    Healthchecks must receive that event as a success."""
+    """A job is set to notify whenever it prints output. Healthchecks must receive the `output` event of its successful
+    run as a success."""
     check = Healthchecks()
     with Hook(check) as hook:
         notice = replace(FAILED, event="output", status="success", exit_code=0)

@@ -7,7 +7,6 @@ import json
 import os
 import ssl
 import subprocess
-import sys
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -100,13 +99,6 @@ def test_plain_http_loads_no_certificates(send, monkeypatch, url):
 def test_a_host_name_with_an_empty_label_is_reported_as_invalid():
     """Since Python 3.13, the error has a `reason`, which is only "label empty". No lookup takes place."""
     assert "the URL or a header is not valid" in why_failed({"method": "GET", "url": "http://shop..invalid/"})
-
-
-@pytest.mark.parametrize("send", [PROGRAM], indirect=True)
-def test_the_program_runs_as_the_script_that_an_older_agent_starts(send):
-    request = json.dumps({"method": "POST", "url": f"http://{send.host}/"})
-    output = subprocess.check_output([sys.executable, "-I", "-S", http_request.__file__], input=request, text=True)
-    assert output == "HTTP 204 No Content\n"
 
 
 @pytest.mark.slow

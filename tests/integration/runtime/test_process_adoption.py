@@ -23,7 +23,6 @@ from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.output import OutputFile
 from tests.integration.runtime.job_processes import alive, written
-from tests.released.releases import R_4B78B09E
 
 Play = Callable[..., None]
 Stage = Any
@@ -61,14 +60,13 @@ def open_descriptors() -> int:
 class FirstSession:
     """An agent that starts one job, and is then killed with SIGKILL."""
 
-    def __init__(self, directory: Path, command: str, user: str = "", **variables: str) -> None:
+    def __init__(self, directory: Path, command: str, user: str = "") -> None:
         (marker := directory.with_name("before")).touch()
         self.before_wall_us = marker.stat().st_ctime_ns // 1000  # file times come from a coarse clock
         self.agent = subprocess.Popen(
             [sys.executable, "-c", FIRST_SESSION, str(directory), command, user],
             stdout=subprocess.PIPE,
             text=True,
-            env=os.environ | variables,
         )
         assert self.agent.stdout
         self.pid, self.start = (int(word) for word in self.agent.stdout.readline().split())
@@ -93,8 +91,8 @@ def first(tmp_path: Path) -> Iterator[Callable[..., FirstSession]]:
     """Start a job in a first agent, and kill that agent. The job is killed after the test."""
     sessions: list[FirstSession] = []
 
-    def perform(command: str, user: str = "", **variables: str) -> FirstSession:
-        session = FirstSession(tmp_path / "executions", command, user, **variables)
+    def perform(command: str, user: str = "") -> FirstSession:
+        session = FirstSession(tmp_path / "executions", command, user)
         sessions.append(session)
         session.die()
         return session
@@ -126,19 +124,17 @@ def test_a_running_job_is_adopted(play: Play, first: Callable[..., FirstSession]
     play(scenario)
 
 
-@pytest.mark.parametrize("is_old", [False, True], ids=["pipe", "file of 0.2.0"])
 def test_an_agent_that_adopts_a_job_gets_its_output_and_can_kill_its_daemon(
-    play: Play, first: Callable[..., FirstSession], tmp_path: Path, is_old: bool
+    play: Play, first: Callable[..., FirstSession], tmp_path: Path
 ) -> None:
     """While no agent runs, a job writes a megabyte of output and starts a daemon. The next agent gets all the output.
     Killing the job also kills the daemon."""
     # A megabyte is more than a pipe holds. The daemon is recognized by the standard output that it shares with the job.
     pids = tmp_path / "pids"
-    variables = R_4B78B09E.unpack_sources(tmp_path / "release") if is_old else {}
     orphan = f"(env -i setsid sh -c 'echo $$ >>{pids}; exec sleep 60' &)"
     wait = f"until [ -e {tmp_path}/go ]; do sleep 0.02; done"
-    session = first(f"{wait}; head -c 1000000 /dev/zero; {orphan}; sleep 60", **variables)
-    assert Path(f"/proc/{session.pid}/fd/1").is_file() == is_old
+    session = first(f"{wait}; head -c 1000000 /dev/zero; {orphan}; sleep 60")
+    assert Path(f"/proc/{session.pid}/fd/1").is_fifo()
 
     async def scenario(stage: Stage) -> None:
         (tmp_path / "go").touch()

@@ -119,9 +119,9 @@ def test_a_stopped_job_keeps_its_files_until_its_last_process_ends(play, tmp_pat
 
 
 @pytest.mark.parametrize("has_directory", [True, False])
-def test_secret_files_from_an_earlier_release_are_deleted(play, monkeypatch, tmp_path, has_directory):
-    """An earlier release (8034c91) left the secret files of a job in `/dev/shm`. The upgraded agent deletes them when
-    it finds that the job has ended."""
+def test_secret_files_in_the_other_location_are_deleted(play, monkeypatch, tmp_path, has_directory):
+    """Before its restart, the agent kept the secret files of a job in `/dev/shm`. It deletes them there when it
+    finds that the job has ended."""
     monkeypatch.setattr("meshcron.runtime.processes.launch.files_root", lambda: str(tmp_path))
     execution_id = uuid4().hex
     old = Path(SHM, f"meshcron-{execution_id}")

@@ -60,7 +60,7 @@ def test_a_clock_that_was_years_ahead_delays_no_message() -> None:
     assert sent_days(schedule) == [1, 7, 30]
 
 
-def test_the_schedule_and_the_report_of_protocol_11_are_read() -> None:
+def test_a_schedule_and_a_report_without_their_optional_fields_are_read() -> None:
     stored = b'[{"machine":"nas","subject":"disk","due_wall_us":432000000000,"sent":2,"absent_since_wall_us":0}]'
     assert sent_days(ReminderSchedule(stored)) == [5]
     report = b'{"disk":"a","crashes":"b","api_certificate":"c","page_certificate":"d","spare_python":"e"}'

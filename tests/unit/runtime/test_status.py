@@ -19,6 +19,7 @@ from meshcron.domain.model import Condition, Job, Resource
 from meshcron.domain.notices import Delivery
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import MarkRow
 from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, host_attributes, unreached
 from meshcron.version import version
@@ -111,7 +112,7 @@ def test_an_agent_that_is_not_a_replica_reports_no_jobs_or_log_index(monkeypatch
     """An agent has stopped being a replica, so its copy of the jobs is stale. Its status shows 0 for the number of jobs
     and for the log index."""
     # The term comes from the leader's heartbeat.
-    lab = Lab(unasked=1).start()
+    lab = Lab().start()
     lab.put(schedule="@manually")
     lab.run()
     beat = heartbeat(lab, Fence(1, 7))
@@ -173,6 +174,7 @@ def heartbeat(lab: Lab, fence: Fence) -> Heartbeat:
         facts={"meshcron.os": "freebsd"},
         incarnation=1,
         version="9.9",
+        protocol=PROTOCOL,
     )
     return Heartbeat(
         profile=other,
@@ -201,7 +203,7 @@ def test_the_member_list_shows_the_data_from_the_last_heartbeat_of_each_member()
     assert (heard.status, heard.tags, heard.facts) == (ALIVE, other.tags, other.facts)
     assert (heard.running, heard.address, heard.port, heard.version) == (3, "192.0.2.2", 8947, "9.9")
     assert (heard.clock_skew_ms, heard.leader, heard.voter) == (1, False, False)
-    assert (heard.condition, heard.silent_us) == (None, 0)  # as an agent of the first release
+    assert (heard.condition, heard.silent_us) == (None, 0)
     reported = Condition(slots=8, cpus=4, load=0.5, started_wall_us=1)
     lab.give(events.MessageReceived(other.node_id, replace(heartbeat(lab, Fence()), condition=reported)))
     assert status_of(lab).member_views()[0].condition == reported

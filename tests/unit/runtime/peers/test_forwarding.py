@@ -15,6 +15,7 @@ from meshcron.domain.model import Execution, Status
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import CONSISTENT
 from meshcron.formats.messages import Call
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import LogPosition
 from meshcron.runtime.driver import now
 from meshcron.runtime.peers import forwarding
@@ -352,11 +353,13 @@ class CountingCalls:
         return RpcResponse(201, {}, b"", 0)
 
 
-def test_a_job_with_fields_unknown_to_an_older_leader_is_not_forwarded() -> None:
+def test_a_job_with_fields_unknown_to_an_older_leader_is_not_forwarded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The older leader would silently drop the fields, so the request is refused with the name of the machine to
     upgrade. A job without such fields is forwarded."""
+    monkeypatch.setattr(forwarding, "PROTOCOL", PROTOCOL + 1)
+    monkeypatch.setattr(forwarding, "NEW_KEYS", {"/v1/jobs": ["parameters"]})
     asks, follower = CountingCalls(), Follower("old")
-    profile = SimpleNamespace(name="web1", protocol=1)
+    profile = SimpleNamespace(name="web1", protocol=PROTOCOL)
     follower.ring = SimpleNamespace(beat_of=lambda _: SimpleNamespace(profile=profile))
     others = MeshForwarder(
         cast(Agent, follower), "new", cast(RemoteCalls, asks), str, auth_on=True, index_on_disk=lambda: 0, now=now
@@ -369,9 +372,9 @@ def test_a_job_with_fields_unknown_to_an_older_leader_is_not_forwarded() -> None
         put(b'{"name": "a", "parameters": ["LEVEL"]}')
     assert (refused.value.field, asks.asked) == ("parameters", 0)
     assert put(b'{"name": "a", "parameters": null}') == ForwardedResponse(201, {}, b"")
-    assert put(b'{"name": "a", "executor": "shell"}') == ForwardedResponse(201, {}, b"")
-    with pytest.raises(Conflict, match="upgrade web1"):
-        put(b'{"name": "a", "executor": "http"}')
+    assert put(b'{"name": "a", "executor": "http"}') == ForwardedResponse(201, {}, b"")
+    profile.protocol = PROTOCOL + 1
+    assert put(b'{"name": "a", "parameters": ["LEVEL"]}') == ForwardedResponse(201, {}, b"")
 
 
 def replica(leader: str, *, has_lease: bool = False) -> Follower:

@@ -17,9 +17,7 @@ from meshcron.domain.model import Member
 from meshcron.domain.notices import Receiver
 from meshcron.domain.rotation import rotation_of
 from meshcron.errors import Conflict, NoLeader, PreconditionFailed
-from meshcron.formats.entries import ResourcePut
 from meshcron.formats.messages import Call, Hello, Run
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.net.keys import FoundKey, read_key
 from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.peers.key_files import KeyFiles
@@ -136,7 +134,6 @@ async def test_after_a_key_rotation_only_the_new_cluster_key_decrypts_the_secret
     with pytest.raises(LockedReceiver):
         cluster.keyring(OLD).decrypted("ops", before)
     assert new.text not in repr(cluster.stored) + repr(cluster.calls)
-    assert PROTOCOL_SCHEMA.needs(ResourcePut(rotation_of(cluster.stored).as_resource())) == 4
 
 
 @pytest.mark.parametrize("writes", range(4))

@@ -172,20 +172,6 @@ def test_reading_tolerates_a_missing_file_and_out_of_range_arguments(tmp_path: P
     assert read_output(path, -7, 0, CAP) == (b"a", 1, False)
 
 
-def test_the_size_of_an_output_file_is_reset_if_the_job_truncates_the_file(tmp_path: Path) -> None:
-    """A job writes more output than the limit allows. It then overwrites its output file, as `> /dev/stderr` does. The
-    reported size and tail describe only the new content."""
-    path = tmp_path / "output"
-    file = OutputFile.open(str(path), CAP)
-    path.write_bytes(b"x" * 3 * CAP)
-    assert file.keep_bounded()
-    assert file.truncated
-    path.write_bytes(b"anew")
-    assert not file.keep_bounded()
-    assert (file.total_bytes, file.truncated, file.tail()) == (4, False, "anew")
-    file.close()
-
-
 def test_an_io_error_while_trimming_an_output_file_is_not_ignored(tmp_path: Path) -> None:
     """A large output file is trimmed by punching a hole into it. An I/O error in that call is raised, and is not taken
     to mean that the file system lacks support for holes."""
