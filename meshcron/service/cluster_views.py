@@ -43,7 +43,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     ping_url: str = ""
     """The address of its listener `ping_http`, in the same form."""
     condition: Condition | None = None
-    """None if no heartbeat of the member has arrived, or the member has an older version."""
+    """None if no heartbeat of the member has arrived."""
     silent_us: int | None = None
     """The age of the member's last heartbeat. None = none has arrived since this agent started."""
     protocol: int = 0
@@ -88,17 +88,12 @@ def vote_candidates(members: Iterable[MemberView]) -> list[Candidate]:
     return [Candidate(member.name, member.voter, member.facts, member.closed_ports) for member in able]
 
 
-def available_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:
-    """The highest protocol that a request can use. Such a request may end the time for going back after an upgrade."""
-    return usable_protocol(agent.protocol, (member.protocol for member in members))
-
-
 def job_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:
     """The protocol that the next job can use without causing an upgrade of the cluster.
 
     The first job raises the cluster to the protocol that all members support (core/leader/upgrades.py).
     """
-    return agent.protocol if agent.jobs else available_protocol(agent, members)
+    return agent.protocol if agent.jobs else usable_protocol(agent.protocol, (member.protocol for member in members))
 
 
 class AgentView(Struct, frozen=True, kw_only=True):

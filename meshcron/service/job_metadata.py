@@ -1,6 +1,6 @@
 """Reads and writes marks: meshcron's own entries in the metadata of a job.
 
-Marks are metadata because agents of every version store and pass on metadata. Responses and forms omit them.
+Responses and forms omit them.
 """
 
 from __future__ import annotations

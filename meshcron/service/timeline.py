@@ -118,6 +118,11 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     def is_backfill(self) -> bool:
         return is_backfill_run(self.run_id)
 
+    @property
+    def rerun_us(self) -> int:
+        """The time with which it would be repeated."""
+        return self.as_of_us or self.due_us
+
     def took_us(self, now_us: int) -> int:
         """From its first start to its last end, or to now. 0 unless `has_duration`."""
         return max(0, (self.finished_us or now_us) - self.started_us) if self.has_duration else 0

@@ -38,7 +38,7 @@ ROUTES = (
     Route("/ui/calendars", calendars.CalendarsPage),
     Route("/ui/history", history.HistoryPage),
     Route("/ui/machines", machines.MachinesPage),
-    Route("/ui/agents", machines.MachinesPage),  # notifications and older agents link here
+    Route("/ui/agents", machines.MachinesPage),  # notifications link here
     Route("/ui/machines/{name}", machine.MachinePage),
     Route("/ui/settings", settings.SettingsPage),
     Route("/ui/audit", audit.AuditPage),

@@ -24,8 +24,7 @@ def press(page, name):
 def test_a_user_navigates_between_the_runs_of_chained_jobs_and_then_deletes_the_jobs(page, agent):
     """The pages of a parent run and its child run link to each other. The parent's page shows the command that ran,
     although the job was edited since."""
-    # The parent sets `umask` so that the cluster uses protocol 4.
-    agent.add("dump", "echo version 1", umask="022")
+    agent.add("dump", "echo version 1")
     agent.add("upload", "true", parent_job="dump")
     agent.call("POST", "/v1/jobs/dump/run?wait=20")
     wait_for(lambda: [one for one in agent.executions("upload") if one["status"] == "success"])

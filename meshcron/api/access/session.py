@@ -59,8 +59,8 @@ class Ticket(Struct, frozen=True, array_like=True):
 
     @property
     def sign_in(self) -> str:
-        """Identifies the sign-in behind a session. The sessions of older agents have no nonce."""
-        return f"{self.token_sha256} {self.nonce.hex() or self.expires_wall_us}"
+        """Identifies the sign-in behind a session."""
+        return f"{self.token_sha256} {self.nonce.hex()}"
 
 
 class Tickets:
@@ -82,7 +82,7 @@ class Tickets:
         return next((cookies[name].value for name in (self.cookie, self.http_cookie) if name in cookies), "")
 
     def session(self, token_sha256: str, now_wall_us: int, role: Role | None = None, nonce: bytes = b"") -> str:
-        """The session cookie for a token. Older agents would ignore `role`, so they must not accept its signature."""
+        """The session cookie for a token. With `role`, it grants at most that role."""
         ticket = Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US, nonce or bytes.fromhex(new_id()), role)
         return self._sign("limited session" if role else "session", ticket)
 

@@ -16,7 +16,7 @@ from meshcron.vault import Vault
 
 
 class KeyOfMachine(Struct, frozen=True):
-    """The cluster key of one machine. The strings are empty if it is offline or has an older version."""
+    """The cluster key of one machine. The strings are empty if it is offline or has not responded."""
 
     name: str
     online: bool

@@ -18,7 +18,7 @@ from meshcron.service.schema.receiver_form import (
     ReceiverEvent,
     ReceiverInput,
     ReceiverKind,
-    receiver_variants,
+    receiver_of_body,
     recipients,
 )
 from meshcron.text.receivers import redacted_address
@@ -92,7 +92,7 @@ class ReceiversHandler(Handler):
     async def post(self) -> ReceiverJson:
         receivers, body = self.context.receivers, self.body()
         name = receivers.valid_name(body.get("name", ""))
-        receiver = await receivers.add(self.caller, name, receiver_variants(body), self.key)
+        receiver = await receivers.add(self.caller, name, receiver_of_body(body), self.key)
         self.set_header("Location", f"/v1/notify/{quote(name, safe='')}")
         return _receiver_json(name, receiver, (), receivers.warnings(name, receiver))
 
@@ -119,7 +119,7 @@ class ReceiverHandler(Handler):
             if stored and stored.kind != "mail" and str(body.get("to")).strip() == stored.to:
                 raise  # the body has only the placeholder of the URL
             old = None
-        receiver = await self.context.receivers.put(self.caller, name, receiver_variants(body, old), self.key)
+        receiver = await self.context.receivers.put(self.caller, name, receiver_of_body(body, old), self.key)
         self.set_status(HTTPStatus.OK if stored else HTTPStatus.CREATED)
         return self._current(name, receiver)
 

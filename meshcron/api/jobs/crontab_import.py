@@ -56,7 +56,7 @@ class ImportHandler(Handler):
         plan = ImportPlan(self.context.job_cache, body, self.context.settings.agent, self.context.wall_clock_us())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):
-            lines = await plan.store(lines, self.caller)
+            await plan.store(lines, self.caller)
         return {
             "lines": [
                 {"line": line.number, "kind": line.kind, "job": line.body, "words": line.words, "remarks": line.remarks}

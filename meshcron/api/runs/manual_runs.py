@@ -53,11 +53,7 @@ Command: Any = optional(
 
 
 class RunOnHandler(WaitingHandler):
-    """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names.
-
-    This is a path of its own, because a leader of an older version would ignore the names and run the job on every
-    machine that its tags select.
-    """
+    """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names."""
 
     @operation(
         Section.RUNS,

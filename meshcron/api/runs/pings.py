@@ -194,8 +194,6 @@ def _precedence(ping: Ping) -> tuple[bool, ...]:
 
 
 def _forwarded_uri(secret: str, ping: Ping) -> str:
-    """The URI of a ping for the leader. An older leader reads only `rid`, and a path with an exit code up to 255."""
-    path, code = f"{PING_PATH}{secret}", ping.exit_code
-    if code is None:
-        return f"{path}{'' if ping.signal == 'end' else f'/{ping.signal}'}?rid={ping.rid}"
-    return f"{path}/{code if code in range(256) else 'fail'}?rid={ping.rid}&status_code={code}"
+    """The URI of a ping for the leader."""
+    signal = ping.signal if ping.exit_code is None else ping.exit_code
+    return f"{PING_PATH}{secret}{'' if signal == 'end' else f'/{signal}'}?rid={ping.rid}"

@@ -1,7 +1,4 @@
-"""Handlers that repeat a run, or run a job for a past time.
-
-These are paths of their own, because a leader of an older version would ignore a new key, and run the job for today.
-"""
+"""Handlers that repeat a run, or run a job for a past time."""
 
 from __future__ import annotations
 

@@ -59,8 +59,6 @@ class PastTime(Struct):
     at_us: int
     logical_us: int
     logical_text: str
-    next_us: int
-    """The next logical time, but at most a day later. Up to protocol 9, it stands for the end of the round."""
     date: str
     is_daily: bool
     """Whether it is the only scheduled time of its logical date."""
@@ -95,7 +93,7 @@ def past_time(service: Service, job: Job, at_us: int) -> PastTime:
     midnight_us = logical_in({LOGICAL_TIME: f"{date}T00:00:00{text[19:]}"}) - HOUR_US  # summer time may have ended
     others = filter(None, chain([next_us], service.schedules.between(plain, midnight_us, time_us - 1)))
     is_daily = not any(service.schedules.logical_text(plain, other_us).startswith(date) for other_us in others)
-    return PastTime(at_us, time_us, text, next_us or time_us + DAY_US, date, is_daily)
+    return PastTime(at_us, time_us, text, date, is_daily)
 
 
 def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str) -> None:
@@ -197,7 +195,7 @@ def _has_successful_run(records: Sequence[Record], time: PastTime) -> bool:
 def _of_root(root: JobRecords, time: PastTime) -> list[Record]:
     """The records of the scheduled job for a time, with any variables, except for those that cover several times."""
     records: list[Record] = []
-    for at_us in {time.at_us, time.logical_us}:  # with and without jitter; before protocol 9, a run has only the first
+    for at_us in {time.at_us, time.logical_us}:  # with and without jitter; a record of protocol 8 has only the first
         records += root.by_time.get(at_us, ())
     return records + _of_date(root, records, time)
 
@@ -234,11 +232,11 @@ def _children(
         if not child or not follows(child.view, "success"):
             continue  # it is disabled, or runs only after a failure
 
-        # `rounds` is None for a child with one parent, and up to protocol 9. `period` has the logical times of the
-        # round. It is also None if this parent has no run for each round, such as an hourly one beside a daily one.
+        # `rounds` is None for a child with one parent. `period` has the logical times of the round. It is also None
+        # if this parent has no run for each round, such as an hourly one beside a daily one.
         rounds = service.schedules.rounds(child.view.job)
         period = rounds.period(parent.view.uid, time.logical_us) if rounds else None
-        span = _round_span(time, first_success, period, has_rounds=rounds is not None)
+        span = _round_span(time, first_success, period)
         of_round = child.within(span, rounds, parent.view.uid) if child.view.job.has_several_parents else []
 
         records = _of_child(child, ended, first_success, time, of_round)
@@ -284,15 +282,10 @@ def _awaits_other_parents(
     return is_waiting or is_repeated
 
 
-def _round_span(time: PastTime, first_success: Execution, period: range | None, *, has_rounds: bool) -> range:
+def _round_span(time: PastTime, first_success: Execution, period: range | None) -> range:
     """The logical times that the run of a child with several parents can have, if it follows this time of a parent."""
-    if period:
-        span = period
-    elif has_rounds:
-        span = range(time.logical_us, time.logical_us + 1)  # this parent has no run for each round: only its own time
-    else:
-        # Up to protocol 9, the child has the time of its latest parent: 10:30, if they run at 10:00 and 10:30.
-        span = range(time.logical_us, time.next_us)
+    # If this parent has no run for each round, only its own time counts.
+    span = period or range(time.logical_us, time.logical_us + 1)
 
     # The parent may have run by an earlier schedule. If the span begins at 11:00, but the parent's success for that
     # date has the time 10:00, the whole span moves back by an hour. It never moves forward.
@@ -396,7 +389,7 @@ def _check_open_round(
                 return records
             failed |= {root: MissingTime(at_us, has_yet_to_succeed=True) for root, at_us in due_us_by_root.items()}
         elif name in rounds.missing(period.start):
-            # A success cannot start the child if it was used, or is older than the child or the upgrade to protocol 10.
+            # A success cannot start the child if it was used, is older than the child, or was stored at protocol 9.
             used |= {root: MissingTime(at_us, has_yet_to_succeed=False) for root, at_us in due_us_by_root.items()}
 
     if failed:

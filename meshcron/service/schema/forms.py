@@ -254,7 +254,7 @@ def token_form(body: JsonObject) -> TokenForm:
 
 
 def _token_jobs(given: JsonObject) -> tuple[str, ...]:
-    """The jobs of a job token. Other roles are refused, because an older agent would grant them for all jobs."""
+    """The jobs of a job token. Such a token has only one role, so another is refused."""
     if given.get("role", JOB_ROLE) != JOB_ROLE:
         raise InvalidRequest("role", f"must be {JOB_ROLE} for a token with jobs", "omit either the role or the jobs")
     jobs = tuple(dict.fromkeys(fields.items(given["jobs"], "jobs", fields.name)))

@@ -15,7 +15,6 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.domain.constants import ROLES, SECOND_US
 from meshcron.domain.model import Token
 from meshcron.errors import (
-    Conflict,
     Forbidden,
     InvalidRequest,
     MeshcronError,
@@ -24,12 +23,11 @@ from meshcron.errors import (
     Unauthenticated,
 )
 from meshcron.service.admin.credentials import new_id, token_hash
-from meshcron.service.admin.tokens import DEVICE_MAX_US
 from meshcron.service.forwarder import ADDRESS_HEADER
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import about, one_of
 from meshcron.web.page import FORM_KEY
-from meshcron.web.session_page import DEVICE_NAME_CHARS_MAX, SessionPage, cookies_of, device_us
+from meshcron.web.session_page import DEVICE_NAME_CHARS_MAX, SessionPage, cookies_of
 from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields
 
@@ -40,7 +38,7 @@ OLD_LINK = (
     "This link has been used, has expired, or is for another machine. "
     "Get a new one on the machine that serves this page."
 )
-CANNOT_REMEMBER = "A device can be remembered only while the cluster has a leader and all its machines are upgraded."
+CANNOT_REMEMBER = "A device can be remembered only while the cluster has a leader."
 NO_LEADER = "the cluster has no leader, so it cannot add this device"
 NOT_CONFIRMED = "the leader did not confirm this device"
 
@@ -117,8 +115,6 @@ class Login(TokenKeeper, SessionPage):
             raise Unauthenticated(OLD_LINK)
         if not self.context.service.cluster.agent_view().leader:
             raise NoLeader(NO_LEADER)
-        if not self._can_remember():
-            raise Conflict("link", "a machine of the cluster is too old to store devices", "upgrade all machines")
         if not is_repeated:
             self.context.tokens.check_room(parent)
 
@@ -138,8 +134,7 @@ class Login(TokenKeeper, SessionPage):
         except MeshcronError as error:
             self._show_link(link, form, error)
         else:
-            is_short = device_us(form) == SESSION_US  # a leader of version 0.2.0 always stores 30 days
-            await self._enter_as_device(device, SESSION_US if is_short else DEVICE_MAX_US)
+            await self._enter_as_device(device)
 
     async def _remember_at_leader(self, session: str, form: Mapping[str, str]) -> Ticket | None:
         """Submits the leader's `/ui/remember`, because only this agent can check its links. None on the leader."""
@@ -264,7 +259,7 @@ class LoginLink(TypedDict):
     path: str
     valid_seconds: int
     page_url: Annotated[str, about("The URL of the web UI for other machines. Empty if they cannot reach it.")]
-    role: NotRequired[Annotated[str, about("The requested role. An older agent ignores it, and omits this field.")]]
+    role: NotRequired[Annotated[str, about("The requested role, if any.")]]
 
 
 class LoginLinks(TokenKeeper):

@@ -12,7 +12,6 @@ from meshcron.api.base.context import Context
 from meshcron.domain.notices import (
     FORMATS,
     HIDDEN,
-    NO_MACHINE_ALERTS,
     RECEIVER_EVENTS,
     Delivery,
     EventType,
@@ -22,7 +21,7 @@ from meshcron.domain.notices import (
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.admin.receivers import Receivers, last_delivery, receiver_of
-from meshcron.service.schema.receiver_form import receiver_variants, recipients
+from meshcron.service.schema.receiver_form import receiver_of_body, recipients
 from meshcron.text.headers import header_lines
 from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Page
@@ -96,14 +95,10 @@ class ShownReceiver(Struct, frozen=True):
     """Label -> value, without credentials."""
 
 
-def listed(context: Context, added: str = "") -> list[ShownReceiver]:
-    """All receivers. The newly `added` one gets a warning if it has no machine events."""
-    deliveries, found = context.service.catalog.deliveries(), []
-    for name, receiver in context.service.receivers().items():
-        found.append(_shown(name, receiver, deliveries, context.receivers))
-        if name == added and "machine_down" not in receiver.on:
-            found[-1].warnings.append(f"{NO_MACHINE_ALERTS}. Try: edit its events when they do")
-    return found
+def listed(context: Context) -> list[ShownReceiver]:
+    """All receivers."""
+    deliveries, receivers = context.service.catalog.deliveries(), context.service.receivers()
+    return [_shown(name, receiver, deliveries, context.receivers) for name, receiver in receivers.items()]
 
 
 def body_of(form: Mapping[str, str]) -> dict[str, object]:
@@ -167,7 +162,7 @@ def edited(form: Mapping[str, str], old: Receiver) -> Receiver:
     for key in CREDENTIALS:
         if texts[key].strip() or texts[f"remove-{key}"] == "true":
             body[key] = header_lines(texts[key].splitlines()) if key == "headers" else texts[key].replace("\r\n", "\n")
-    (new,) = receiver_variants(body, old)
+    new = receiver_of_body(body, old)
     for key, name in CREDENTIALS.items():
         if key not in body and getattr(old, key) != getattr(new, key):
             why = f"the stored {name} cannot be kept with another server or format"

@@ -15,7 +15,7 @@ from meshcron.service.admin.receivers import receiver_of
 from meshcron.service.admin.secrets import secret_of
 from meshcron.service.schema.fields import NOT_A_VARIABLE
 from meshcron.service.schema.forms import token_form
-from meshcron.service.schema.receiver_form import receiver_variants
+from meshcron.service.schema.receiver_form import receiver_of_body
 from meshcron.text import invisible
 from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Form, Page, unknown_action
@@ -128,17 +128,16 @@ class SettingsPage(Page):
         try:
             body = notify.body_of(texts)
             name = self.context.receivers.valid_name(body["name"])
-            added = await self.context.receivers.add(self.caller, name, receiver_variants(body))
+            await self.context.receivers.add(self.caller, name, receiver_of_body(body))
         except (InvalidRequest, Conflict) as error:
             await self._reject(**notify.form_values(texts, error))
         else:
-            is_complete = added.kind == "ping" or "machine_down" in added.on
-            self.go(URL if is_complete else links.page_url("settings", added=name))
+            self.go(URL)
 
     async def _change_receiver(self, form: Form) -> None:
         name, receivers = form.get("receiver", ""), self.context.receivers
         try:
-            await receivers.put(self.caller, name, [notify.edited(form, receivers.decrypted(name))])
+            await receivers.put(self.caller, name, notify.edited(form, receivers.decrypted(name)))
         except (InvalidRequest, Conflict) as error:
             self.set_status(HTTPStatus.BAD_REQUEST)
             self._show_receiver(name, form, error)
@@ -201,7 +200,7 @@ class SettingsPage(Page):
         }
         now_us = self.context.wall_clock_us()
         variables: Mapping[str, object] = {
-            "receivers": notify.listed(self.context, self.query.text("added") or ""),
+            "receivers": notify.listed(self.context),
             "secrets": [
                 (secret.name, secret_of(secret), users.get(secret.name, ())) for secret in self.context.secrets.all()
             ],

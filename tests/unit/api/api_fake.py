@@ -131,7 +131,7 @@ class FakeCluster(FakeNotifications):
         """Why the runs of a job wait, by its uid and by run."""
         self.protocol = PROTOCOL
         self.protocols: dict[str, int] = {}
-        """The protocols of older members, by name. A cluster with such members has an older `protocol` too."""
+        """The protocols that the members have reported, by name. The default is PROTOCOL."""
         self.lock_holders: dict[str, str] = {}
         self.joins = {}
         self.holders = HolderStates()
@@ -203,7 +203,7 @@ class FakeCluster(FakeNotifications):
         self.holders.put(Holder(self.views[name].uid, number, node_id, machine, stage, 0, **more))
 
     def add_waiting(self, name: str, run_id: str, kind: Any = "lock", due_us: int = 0) -> None:
-        """Make a run wait without a record, as before protocol 5."""
+        """Make a run wait without a record."""
         uid, times = self.views[name].uid, {"scheduled_wall_us": due_us, "due_cluster_us": due_us}
         self.waiting[run_id] = WaitingRun(key=run_id, kind=kind, uid=uid, run_id=run_id, trigger="manual", **times)
 
@@ -244,13 +244,12 @@ class FakeCluster(FakeNotifications):
         with log_entry(self, name, max(row.finished_wall_us, row.scheduled_wall_us)) as (context, job):
             if not is_retried:
                 context.finish(job, row, Origin.RECORD if row.status is Status.SKIPPED else Origin.RESULT)
-            elif context.state.has_health:
+            else:
                 context.health.keep_failed_attempt(row)
 
     def _update_health(self, name: str, update: Callable[[HealthRecords, JobState], None]) -> None:
         with log_entry(self, name) as (context, job):
-            if context.state.has_health:
-                update(context.health, job)
+            update(context.health, job)
 
     def end(self, execution_id: str, status: Status = Status.SUCCESS) -> None:
         for at, row in enumerate(self.rows):

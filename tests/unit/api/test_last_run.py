@@ -10,7 +10,6 @@ import pytest
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.last_run import LastRun, summary
 from meshcron.service.service import Service
 from tests.unit.api.api_client import Client
@@ -40,28 +39,23 @@ def test_the_last_run_of_a_job_counts_as_failed_if_one_of_its_three_machines_fai
     assert admin("GET", "/v1/jobs?state=nonsense").status == 400
 
 
-@pytest.mark.parametrize(("protocol", "status"), [(PROTOCOL, "failed"), (5, "ok")])
-def test_only_health_records_keep_the_failure_of_a_machine_that_took_no_part_in_the_last_run(
-    admin: Client, cluster: FakeCluster, protocol: int, status: str
+def test_a_job_keeps_the_failure_of_a_machine_that_took_no_part_in_the_last_run(
+    admin: Client, cluster: FakeCluster
 ) -> None:
-    cluster.protocol = protocol
     cluster.add_job("bk")
     run(cluster, "bk", "r1", one=Status.FAILED, two=Status.SUCCESS)
     assert admin("GET", "/v1/jobs/bk").json["health"]["status"] == "failed"
     run(cluster, "bk", "r2", two=Status.SUCCESS)
-    assert admin("GET", "/v1/jobs/bk").json["health"]["status"] == status
+    assert admin("GET", "/v1/jobs/bk").json["health"]["status"] == "failed"
 
 
-@pytest.mark.parametrize(("protocol", "agents"), [(PROTOCOL, ["one"]), (5, [])])
-def test_the_last_run_still_counts_as_failed_after_it_is_pruned(
-    admin: Client, cluster: FakeCluster, protocol: int, agents: list[str]
-) -> None:
-    cluster.protocol = protocol
+def test_the_last_run_still_counts_as_failed_after_it_is_pruned(admin: Client, cluster: FakeCluster) -> None:
     cluster.add_job("bk")
     run(cluster, "bk", "r1", one=Status.FAILED)
     cluster.rows.clear()
     job = admin("GET", "/v1/jobs/bk").json
-    assert (job["health"]["status"], job["last_run"]) == ("failed", {"status": "failed", "agents": agents, "others": 0})
+    assert job["health"]["status"] == "failed"
+    assert job["last_run"] == {"status": "failed", "agents": ["one"], "others": 0}
 
 
 def test_the_last_run_field_of_a_job_ignores_a_run_that_is_still_in_progress(
@@ -73,13 +67,11 @@ def test_the_last_run_field_of_a_job_ignores_a_run_that_is_still_in_progress(
     assert admin("GET", "/v1/jobs/bk").json["last_run"] == {"status": "failed", "agents": ["one"], "others": 1}
 
 
-@pytest.mark.parametrize("protocol", [PROTOCOL, 5])
 def test_the_last_run_of_a_job_is_read_from_disk_only_once(
-    admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, protocol: int
+    admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Clients request the job list repeatedly, so the last run of a failed job is cached. For a job that has never
     failed, nothing is read at all."""
-    cluster.protocol = protocol
     for name in ("bk", "well"):
         cluster.add_job(name)
     run(cluster, "well", "r0", one=Status.SUCCESS)

@@ -6,7 +6,6 @@ import pytest
 
 from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.model import Status
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 
@@ -16,10 +15,9 @@ def fail(cluster: FakeCluster, name: str = "backup") -> str:
     return cluster.add_execution(name, Status.FAILED).run_id
 
 
-@pytest.fixture(autouse=True, params=[PROTOCOL, 5], ids=["health records", "protocol 5"])
-def failed(cluster: FakeCluster, request: pytest.FixtureRequest) -> str:
+@pytest.fixture(autouse=True)
+def failed(cluster: FakeCluster) -> str:
     """Add a job whose last run failed, and return the id of that run."""
-    cluster.protocol = request.param
     cluster.add_job("backup", metadata={"ticket": "7"})
     return fail(cluster)
 
@@ -85,7 +83,7 @@ def test_acknowledgement_is_hidden_from_metadata_and_survives_edits(admin: Clien
 
 
 def test_malformed_acknowledgement_is_ignored(admin: Client, cluster: FakeCluster) -> None:
-    """An older agent lets users write any value to the metadata key of the acknowledgement."""
+    """Old versions let users store any value under the metadata key of the acknowledgement."""
     cluster.add_job("backup", metadata={SEEN: "{}"})
     assert "seen" not in admin("GET", "/v1/jobs/backup").json
     assert needing_attention(admin) == 1

@@ -56,9 +56,7 @@ def started(cluster):
     return [one.name for one, _ in cluster.commands]
 
 
-@pytest.mark.parametrize("protocol", [5, 8])
-def test_the_overview_groups_before_it_cuts_to_ten_cards(admin, cluster, protocol):
-    cluster.protocol = protocol
+def test_the_overview_groups_before_it_cuts_to_ten_cards(admin, cluster):
     fail(cluster, "nopqrstuvwxy", "no explanation")
     fail(cluster, "z", "no space left on device")
     fail(cluster, "abcdefghijklm")
@@ -101,12 +99,6 @@ def test_every_role_sees_the_error_as_text_and_only_a_viewer_cannot_act(visit, a
     del form["form_key"]
     statuses = [browser.send("/ui/", do=do, **form).status for do in ("run_all", "acknowledge_all")]
     assert (statuses, len(cluster.commands)) == (([200, 303], 3) if may else ([403, 403], 0))
-
-
-def test_the_buttons_are_hidden_while_the_leader_does_not_have_them(admin, cluster):
-    fail(cluster, "abc")
-    cluster.protocols["agent1"] = cluster.protocol = 7
-    assert [one in page(admin, "/ui/") for one in ("3 jobs failed", "Acknowledge all")] == [True, False]
 
 
 def test_acknowledge_all_leaves_newer_failures_visible(admin, cluster):
@@ -326,8 +318,8 @@ def test_a_damaged_confirmation_is_not_shown(admin, query):
     assert 'role="status"' not in page(admin, f"/ui/?{query}")
 
 
-def test_the_bulk_bar_has_no_group_actions_while_the_leader_has_another_version(admin, cluster):
+def test_the_bulk_bar_has_the_group_actions_also_while_the_leader_has_another_version(admin, cluster):
     fail(cluster, "a")
     assert 'value="run_all"' in page(admin, FAILING)
     cluster.versions["agent1"] = "0.0.9"
-    assert 'value="run_all"' not in page(admin, FAILING)
+    assert 'value="run_all"' in page(admin, FAILING)

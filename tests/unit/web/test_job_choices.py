@@ -13,8 +13,6 @@ from meshcron.domain.model import Resource
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import NoLeader
 from meshcron.formats.containers import MachineContainers
-from meshcron.formats.protocol import PROTOCOL
-from meshcron.service.cluster_views import FAILED, job_protocol
 from meshcron.web.job_choices import CHOICES_MAX, PRESETS
 from tests.browser.demo import DemoCluster
 from tests.fake_engine import compose_labels
@@ -76,7 +74,9 @@ def test_the_job_form_lists_containers_only_when_the_user_asks(visit, cluster):
     service with two containers is not offered."""
     responses = [
         [
-            MachineContainers("agent1", {"db": ["db-1"], "web": ["web-1", "web-2"], EVIL: [EVIL]}),
+            MachineContainers(
+                "agent1", {"db-1": ["db-1"], "shop/db": ["db-1"], "shop/web": ["web-1", "web-2"], EVIL: [EVIL]}
+            ),
             MachineContainers("agent2", error="offline"),
         ]
     ]
@@ -86,7 +86,7 @@ def test_the_job_form_lists_containers_only_when_the_user_asks(visit, cluster):
             raise NoLeader("asked again")
         return responses.pop()
 
-    cluster.containers, cluster.protocol = containers, 5  # later protocols offer no service without its project
+    cluster.containers = containers
     admin, job = visit().sign_in("editor"), cluster.add_job("a").job
     form = fields(admin.post(EDIT, **fields(page(admin, EDIT)), do="check").body.decode())
     assert len(responses) == 1
@@ -96,9 +96,10 @@ def test_the_job_form_lists_containers_only_when_the_user_asks(visit, cluster):
     html = admin.post(EDIT, **fields(html) | {"where": "containers"}).body.decode()
     assert "Cannot list the containers: asked again." in words(html)
     offered = [label for label in places(html) if label.startswith("Container")]
-    assert offered == [f"Container {EVIL} on agent1", "Container db on agent1"]
+    assert offered == [f"Container {EVIL} on agent1", "Container shop/db on agent1"]
+    responses.append([])  # saving a new container asks for its Compose project
     assert admin.post(EDIT, **fields(html) | {"where": places(html)[offered[1]]}).status == 303
-    assert cluster.views["a"].job == replace(job, container="db", tags={"meshcron.host": "agent1"})
+    assert cluster.views["a"].job == replace(job, container="shop/db", tags={"meshcron.host": "agent1"})
 
 
 def test_the_job_form_prefixes_a_container_name_with_its_compose_project(visit, cluster):
@@ -108,27 +109,14 @@ def test_the_job_form_prefixes_a_container_name_with_its_compose_project(visit, 
     async def containers(_):
         return [machine(f"agent{n}", {"c": compose_labels(name, "db")}) for n, name in ((1, "shop"), (2, "blog"))]
 
-    view, members = replace(cluster.agent_view(), protocol=PROTOCOL), cluster.member_views()
-    members = [replace(one, facts={"meshcron.host": one.name}) for one in members]
-    cluster.containers, cluster.agent_view, cluster.member_views = containers, lambda: view, lambda: members
+    members = [replace(one, facts={"meshcron.host": one.name}) for one in cluster.member_views()]
+    cluster.containers, cluster.member_views = containers, lambda: members
     admin = visit().sign_in("editor")
     # Editing another field leaves the container name unchanged.
     for before, typed, stored in (("web", {"container": "db"}, "shop/db"), ("db", {"owner": "ops"}, "db")):
         cluster.add_job("a", tags={"meshcron.host": "agent1"}, container=before)
         assert admin.post(EDIT, **fields(page(admin, EDIT)) | typed).status == 303
         assert cluster.views["a"].job.container == stored
-
-
-@pytest.mark.parametrize(
-    ("jobs", "other", "protocol"),
-    [(0, {"status": FAILED}, PROTOCOL), (1, {}, 1), (0, {"protocol": 5}, 5), (0, {"protocol": 0}, 1)],
-)
-def test_the_job_form_offers_the_features_of_a_newer_protocol_only_in_a_cluster_without_jobs(
-    cluster, jobs, other, protocol
-):
-    cluster.protocol = 1
-    member = cluster.member_views()[0]
-    assert job_protocol(replace(cluster.agent_view(), jobs=jobs), [member, replace(member, **other)]) == protocol
 
 
 def test_the_form_offers_existing_jobs_secrets_calendars_and_receivers(admin, cluster):

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US
 from meshcron.domain.model import Status
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.cluster_views import FAILED
 from meshcron.web.widgets.text import Times
 from tests.unit.api.samples import run
@@ -16,9 +15,8 @@ from tests.unit.web.reading import last_cell, page, words
 DEADLINE = "agent down for longer than start_deadline (30 s)"
 
 
-@pytest.fixture(autouse=True, params=[PROTOCOL, 5], ids=["health records", "protocol 5"])
-def backup(cluster, request):
-    cluster.protocol = request.param
+@pytest.fixture(autouse=True)
+def backup(cluster):
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.SUCCESS)
 

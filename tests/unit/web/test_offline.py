@@ -29,7 +29,7 @@ def test_the_jobs_page_names_the_offline_machine_and_when_the_job_last_actually_
     miss(cluster, status, reason)
     if status is Status.SKIPPED:
         miss(cluster, *MISSED[0])
-    assert last_cell(admin) == last_cell(admin, "?status=late") == "waiting for nas last ran 1 h ago"
+    assert last_cell(admin) == last_cell(admin, "?status=waiting") == "waiting for nas last ran 1 h ago"
     assert "No job matches" in page(admin, "/ui/jobs?status=ok")
 
 

@@ -46,20 +46,17 @@ def test_the_button_names_the_time_that_it_repeats(admin, cluster, record, label
     assert [run_buttons(page(admin, path)) for path in ("/ui/", f"/ui/runs/{run_id}")] == [labels[:1], labels]
 
 
+def test_the_button_repeats_the_variables_and_the_machines(admin, cluster):
+    path = "/ui/runs/" + fail(cluster, "a", run_id="7-n9", trigger="manual", env={"DRY_RUN": "1"})
+    assert admin.send(path, do="run").status == 303
+    [(env, on)] = started(cluster)
+    assert (env["DRY_RUN"], on) == ("1", ("agent1",))
+
+
 def test_a_failure_without_a_record_offers_only_a_new_run(admin, cluster):
     fail(cluster, "a")
     cluster.rows.clear()
     assert run_buttons(page(admin, "/ui/")) == ["Run now"]
-
-
-def test_before_protocol_8_the_button_repeats_variables_and_machines_and_says_that_the_time_is_now(admin, cluster):
-    cluster.protocol = 7
-    path = "/ui/runs/" + fail(cluster, "a", run_id="7-n9", trigger="manual", env={"DRY_RUN": "1"})
-    assert run_buttons(page(admin, "/ui/")) == ["Run again as of now"]
-    question = admin.send(path, do="run")
-    assert "MESHCRON_SCHEDULED_AT is now" in words(question.body.decode())
-    admin.send(path, **submitted(question))
-    assert started(cluster) == [({"DRY_RUN": "1"}, ("agent1",))]
 
 
 def test_confirming_a_warning_does_not_confirm_a_backfill(admin, cluster):

@@ -10,7 +10,6 @@ from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import MERGED
 from meshcron.domain.standalone import Counts, LastResult, LocalJob
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.job_cache import RUNS_MAX
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.samples import run
@@ -57,9 +56,7 @@ def test_a_standalone_job_that_was_paused_on_its_own_machine_is_shown_as_paused(
     assert last_cell(admin, "?status=paused").startswith("paused paused on two")
 
 
-@pytest.mark.parametrize("protocol", [PROTOCOL, 5])
-def test_a_success_on_one_machine_does_not_hide_a_failure_on_another(admin, cluster, protocol):
-    cluster.protocol = protocol
+def test_a_success_on_one_machine_does_not_hide_a_failure_on_another(admin, cluster):
     run(cluster, "backup", "r1", two=Status.FAILED)
     run(cluster, "backup", "r2", one=Status.FAILED)
     run(cluster, "backup", "r3", one=Status.SUCCESS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
@@ -94,3 +95,21 @@ def test_metrics_show_a_receiver_as_failing_until_it_works_or_is_removed(admin: 
         assert metrics(admin)["meshcron_receiver_failing", "chat"] == bool(error)
     admin("DELETE", "/v1/notify/chat")
     assert ("meshcron_receiver_failing", "chat") not in metrics(admin)
+
+
+@pytest.mark.parametrize(
+    ("has_jobs", "reported", "expected"),
+    [
+        (False, PROTOCOL + 1, PROTOCOL + 1),
+        (True, PROTOCOL + 1, PROTOCOL),
+        (False, PROTOCOL, PROTOCOL),
+        (False, 0, PROTOCOL),
+    ],
+)
+def test_the_first_job_can_use_the_next_protocol_if_all_machines_support_it(
+    admin: Client, cluster: FakeCluster, has_jobs: bool, reported: int, expected: int
+) -> None:
+    cluster.protocols, cluster.failed = {"agent1": PROTOCOL + 1, "agent2": reported}, {"agent2"}
+    if has_jobs:
+        cluster.add_job("a")
+    assert admin("GET", "/v1").json["mesh"]["job_protocol"] == expected

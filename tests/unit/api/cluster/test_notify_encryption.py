@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
@@ -36,6 +37,11 @@ def used(client: Client, cluster: FakeCluster) -> Receiver:
     return cluster.tried[-1][1]
 
 
+def store_unencrypted(cluster: FakeCluster) -> None:
+    """Store a receiver as version 0.1.0 did."""
+    cluster.resources["receiver", "ops"] = Resource("receiver", "ops", f'{{"kind":"webhook","to":"{HOOK["to"]}"}}')
+
+
 def with_new_key(start: Serve) -> Client:
     return Client(start(replace(SETTINGS, secrets_key=NEW_KEY)), SECRETS["admin"])
 
@@ -60,22 +66,10 @@ def test_a_mail_receiver_without_a_password_is_stored_without_encryption(admin: 
     assert [one.body for one in cluster.resources.values()] == ['{"kind":"mail","to":"ops@example.org"}']
 
 
-@pytest.mark.parametrize("is_offline", [False, True])
-def test_credentials_stay_unencrypted_while_a_machine_is_older_even_if_it_is_offline(
-    admin: Client, cluster: FakeCluster, is_offline: bool
-) -> None:
-    """Encrypted credentials need a newer cluster protocol, which would lock out a machine with an older release. The
-    response warns that the receiver's credentials are not encrypted yet."""
-    name = [*cluster.names.values()][-1]
-    if is_offline:
-        cluster.failed = {name}
-    cluster.protocol = 1
-    cluster.protocols[name] = 3
-    [warning] = admin("PUT", "/v1/notify/ops", HOOK).json["warnings"]
-    assert "stored unencrypted until every machine" in warning
-    assert [one.body for one in cluster.resources.values()] == [f'{{"kind":"webhook","to":"{HOOK["to"]}"}}']
-    admin("PUT", "/v1/notify/ops", HOOK | {"format": "slack"})  # needs protocol 4 in any case
-    assert TOKEN not in repr(cluster.resources)
+def test_a_receiver_that_is_still_stored_unencrypted_has_a_warning(admin: Client, cluster: FakeCluster) -> None:
+    store_unencrypted(cluster)
+    [warning] = admin("GET", "/v1/notify/ops").json["warnings"]
+    assert "still stored unencrypted" in warning
 
 
 def test_receivers_survive_a_key_rotation(admin: Client, cluster: FakeCluster, start: Serve) -> None:
@@ -89,13 +83,9 @@ def test_a_receiver_encrypted_during_a_key_rotation_can_be_decrypted_with_the_ne
 ) -> None:
     """A user runs `key rotate`, but the agents still use the old cluster key until they restart. In between, a receiver
     is encrypted for the first time. After the restart, the agents can still decrypt it."""
-    # During `key rotate`, the agents are too old to encrypt receivers. They are upgraded afterwards.
-    cluster.protocol = 1
-    cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
-    admin("PUT", "/v1/notify/ops", HOOK)
+    store_unencrypted(cluster)
     admin("POST", "/v1/secrets-key", {"key": base64.b64encode(NEW_KEY).decode()})
     assert TOKEN in repr(cluster.resources)
-    cluster.protocols = {}
     admin("PUT", "/v1/notify/ops", HOOK)
     assert TOKEN not in repr(cluster.resources)
     assert used(with_new_key(start), cluster).to == HOOK["to"]

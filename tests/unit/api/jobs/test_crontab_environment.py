@@ -111,7 +111,7 @@ def test_job_imported_by_an_older_version_is_kept_and_gets_a_repair_hint(
 def test_import_recognizes_a_job_whose_command_sets_the_umask(
     admin: Client, cluster: FakeCluster, shell: str, command: str
 ) -> None:
-    """If the cluster contains an older agent, an import puts the umask into the job's command. A later import must
+    """An import of an old version has stored the umask in the job's command. A later import must
     recognize that job as the same crontab line."""
     text = f"SHELL={shell}\nMAILTO=\"\"\n@daily x 'a'\n"
     imported(admin, text, user="root")

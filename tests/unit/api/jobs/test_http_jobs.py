@@ -9,8 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from meshcron.errors import InvalidRequest
-from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.service.schema import forms, http_jobs, views
 from tests.unit.api.api_client import Client
 
@@ -56,12 +54,6 @@ def test_an_accepted_http_job_is_unchanged_when_it_is_read_and_saved_again(key, 
     except InvalidRequest:
         return
     assert forms.job_form(json.loads(views.encode(views.definition(stored)))) == stored
-
-
-def test_http_job_needs_protocol_3():
-    """An older agent would run the job's empty command and record a success."""
-    put = JobPut(job=job(), seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0)
-    assert PROTOCOL_SCHEMA.needs(put) == 3
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Status
 from meshcron.domain.run_variables import LOGICAL_TIME, PARENT_NODES, SCHEDULED_AT
 from meshcron.formats.audit import Note, Record
-from meshcron.service.actions.reruns import CHANGED, MAY_HAVE_CHANGED, OVERLAP_WARNINGS, plan_rerun, repeated_successes
+from meshcron.service.actions.reruns import CHANGED, MAY_HAVE_CHANGED, REPLACED, plan_rerun, repeated_successes
 from meshcron.service.caller import Caller
 from meshcron.service.reads.chains import Chain, related_runs
 from meshcron.service.reads.executions import SEARCHED_RECORDS_MAX
@@ -167,24 +167,22 @@ def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
 
 
 @pytest.mark.parametrize(
-    ("protocol", "concurrency", "is_backfill", "warns"),
+    ("concurrency", "is_backfill", "warns"),
     [
-        (9, "replace", True, True),
-        (9, "replace", False, True),
-        (9, "forbid", True, False),
-        (8, "forbid", True, True),
-        (8, "forbid", False, False),
+        ("replace", True, True),
+        ("replace", False, True),
+        ("forbid", True, False),
+        ("forbid", False, False),
     ],
 )
 def test_a_run_for_a_past_time_warns_if_it_can_collide_with_the_next_run(
-    admin, cluster, protocol, concurrency, is_backfill, warns
+    admin, cluster, concurrency, is_backfill, warns
 ):
-    cluster.protocol = protocol
     cluster.add_job("a", concurrency=concurrency)
     if is_backfill:
         recorded(cluster, scheduled_wall_us=NOW_US)
     job = admin("POST", "/v1/jobs/a/run-as-of", {"time": TIME}).json
-    assert job.get("warnings") == ([OVERLAP_WARNINGS[concurrency]] if warns else None)
+    assert job.get("warnings") == ([REPLACED] if warns else None)
 
 
 def test_a_repeat_keeps_the_logical_time_and_an_execution_shows_it(admin, cluster):

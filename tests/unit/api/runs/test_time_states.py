@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.env_digest import env_digest
 from meshcron.domain.model import History, Status
-from meshcron.domain.reasons import MERGED, OVERLAP, SEVERAL_PARENTS
+from meshcron.domain.reasons import MERGED, OVERLAP
 from meshcron.domain.run_variables import LOGICAL_TIME, SCHEDULED_AT
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, SECRETS
@@ -113,7 +113,7 @@ def test_any_machines_can_do_the_work_of_a_job_with_a_count(admin, cluster, coun
     ],
 )
 def test_succeeded_is_true_after_any_successful_run(admin, cluster, records, expected):
-    """A client of 0.5.0 that fills a time with variables would otherwise repeat it forever."""
+    """A client that fills a time with variables would otherwise repeat it forever."""
     cluster.add_job("a")
     for one in records:
         record(cluster, **one)
@@ -191,23 +191,6 @@ def test_a_grandchild_counts_and_a_success_after_the_parents_failure_does_not(ad
     record(cluster, "b", **repeated | {"run_id": "2-m8"})
     record(cluster, "c", **CHILD | FAILED | {"run_id": "3-c1", "env": PAST | {"MESHCRON_PARENT_RUN": "2-m8"}})
     assert state(admin) == "partial c 3-c1 False"
-
-
-@pytest.mark.parametrize(
-    ("logical", "result", "expected"),
-    [
-        ("2029-12-31T02:00:00+00:00", {}, "done"),
-        ("2029-12-31T02:00:00+00:00", FAILED, "partial b 2-c1 False"),
-        ("2030-01-01T00:00:00+00:00", FAILED, "done"),
-        ("2029-12-31T00:00:00+00:00", skip(SEVERAL_PARENTS), "partial b 2-c1 False"),
-    ],
-)
-def test_at_protocol_9_a_child_has_the_time_of_its_latest_parent(admin, cluster, logical, result, expected):
-    cluster.add_job("a")
-    add_child(cluster, parent_jobs=("a", "other"))
-    record(cluster)
-    record(cluster, "b", **CHILD | result | {"env": {LOGICAL_TIME: logical, "MESHCRON_PARENT_RUN": "9-0-1"}})
-    assert state(admin) == expected
 
 
 def history_from(admin):

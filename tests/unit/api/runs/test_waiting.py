@@ -134,7 +134,7 @@ def ok(value: object, headers: dict[str, str]) -> ForwardedResponse:
 
 
 def unknown_run(outcome: str = "") -> ForwardedResponse:
-    """The leader's error. Before protocol 9, it has no outcome."""
+    """The leader's error. It has an outcome if a success has deleted the job."""
     error = {"code": "unknown_execution"} | ({"outcome": outcome} if outcome else {})
     return ForwardedResponse(404, {}, json.dumps({"error": error}).encode())
 

@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 from meshcron.domain.model import HOST_TAG, OS_TAG
 from meshcron.domain.notices import SOMETIMES_OFFLINE
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.schedules import Schedules
 from meshcron.service.advice.review import Review
 from meshcron.service.cluster_views import ALIVE, MemberView
@@ -24,10 +23,9 @@ def member(name, *, voter=True, sleeps=False, tags=None, status=ALIVE):
     return MemberView(node_id=name, name=name, facts=facts, tags=tags or {}, status=status, voter=voter, **unused)
 
 
-def review(members, *, hints=False, protocol=PROTOCOL, containers=None, unsaved=()):
+def review(members, *, hints=False, containers=None, unsaved=()):
     """Build a Review as seen by the first member. If `members` is empty, reading the member list fails."""
     cluster = SimpleNamespace(
-        agent_view=lambda: SimpleNamespace(protocol=protocol, jobs=1),
         is_sometimes_offline=lambda: bool(members) and SOMETIMES_OFFLINE in members[0].facts,
         **({"member_views": lambda: members} if members else {}),
     )
@@ -45,9 +43,9 @@ def review(members, *, hints=False, protocol=PROTOCOL, containers=None, unsaved=
     return Review(service, hints=hints, unsaved=unsaved)
 
 
-def messages(members, patch=None, *, hints=False, protocol=PROTOCOL, **fields):
+def messages(members, patch=None, *, hints=False, **fields):
     """Return the advice messages for a write of a job with these fields."""
-    found = review(members, hints=hints, protocol=protocol).of_write(job(**fields), patch)
+    found = review(members, hints=hints).of_write(job(**fields), patch)
     return [one.message("dump", "command") for one in found]
 
 

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.formats.containers import MachineContainers
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.advice.containers import flaws
 from meshcron.service.cluster_views import ALIVE, FAILED
 from tests.fake_engine import compose_labels
@@ -17,8 +16,8 @@ SHOP, BLOG = ({f"{project}-db-1": compose_labels(project, "db")} for project in 
 SET = "meshcron set dump --container"
 
 
-def found(listing, name, protocol=PROTOCOL, **fields):
-    return list(flaws(job(container=name, tags={"meshcron.host": "nas"}, **fields), [listing], [listing], protocol))
+def found(listing, name, **fields):
+    return list(flaws(job(container=name, tags={"meshcron.host": "nas"}, **fields), [listing], [listing]))
 
 
 @pytest.mark.parametrize(
@@ -43,19 +42,14 @@ def test_advice_suggests_a_fix_for_a_container_name_that_is_missing_or_ambiguous
     assert [command(flaw) for flaw in found(machine("nas", containers), name)] == remedies
 
 
-def test_a_container_name_with_its_compose_project_is_not_suggested_while_agents_are_too_old_for_it():
-    assert found(machine("nas", SHOP), "db", protocol=5) == []
-
-
-@pytest.mark.parametrize(("reported", "remedies"), [(PROTOCOL, [f"{SET} shop/db"]), (5, []), (0, [])])
-def test_the_compose_project_is_suggested_before_the_protocol_rises_if_every_member_has_reported_it(reported, remedies):
+def test_the_compose_project_is_suggested_although_another_machine_is_offline():
     async def containers(_):
         return [machine("nas", SHOP)]
 
-    members = [replace(member("nas"), protocol=PROTOCOL), replace(member("pi", status=FAILED), protocol=reported)]
-    checked, dump = review(members, protocol=5, containers=containers), job(container="db")
+    members = [member("nas"), member("pi", status=FAILED)]
+    checked, dump = review(members, containers=containers), job(container="db")
     asyncio.run(checked.list_containers([dump]))
-    assert [command(one) for one in checked.of_container(dump)] == remedies
+    assert [command(one) for one in checked.of_container(dump)] == [f"{SET} shop/db"]
 
 
 def test_machine_without_docker_or_podman_gets_advice():

@@ -19,9 +19,8 @@ def test_a_daily_job_on_a_laptop_gets_the_advice_to_set_a_longer_start_deadline(
         '"dump" depends on laptop, which is sometimes offline. A run that cannot start within 1h '
         "(the default start deadline) is skipped. Try: meshcron set dump --start-deadline 24h"
     )
-    # `meshcron add` gives the same warning if the cluster is too old to support `overdue_after`.
-    assert messages(HOME, **LAPTOP) == messages(HOME, hints=True, protocol=5, **LAPTOP) == [warning]
-    # So does `meshcron doctor`.
+    assert messages(HOME, **LAPTOP) == [warning]
+    # `meshcron doctor` gives the same warning.
     assert [one.message("dump", "command") for one in review(HOME).of_stored(job(**LAPTOP))] == [warning]
 
 

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import HOST_TAG, Job
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.advice.machines import woken_voters
 from meshcron.service.cluster_views import FAILED, LEFT
 from tests.unit.service.advice import reviewed
@@ -72,21 +71,19 @@ def test_run_as_user_gets_a_hint_that_agents_must_allow_the_user():
 
 
 @pytest.mark.parametrize(
-    ("user", "facts", "protocol", "hints"),
+    ("user", "facts", "hints"),
     [
-        ("root", {"user": "root"}, PROTOCOL, []),
-        ("root", {"user": "root"}, 6, ['The job needs run_as = ["root"] in the agent configuration']),
-        ("root", {"user": "root", "run_as": "www,root"}, 6, []),
-        ("root", {"user": "anna"}, PROTOCOL, ["The job fails on machines whose agent does not run as root."]),
-        ("anna", {"user": "anna"}, 6, []),
-        ("anna", {"user": "root", "run_as": "anna"}, PROTOCOL, []),
-        ("anna", {"user": "root"}, PROTOCOL, ['The job needs run_as = ["anna"] in the agent configuration']),
+        ("root", {"user": "root"}, []),
+        ("root", {"user": "root", "run_as": "www,root"}, []),
+        ("root", {"user": "anna"}, ["The job fails on machines whose agent does not run as root."]),
+        ("anna", {"user": "anna"}, []),
+        ("anna", {"user": "root", "run_as": "anna"}, []),
+        ("anna", {"user": "root"}, ['The job needs run_as = ["anna"] in the agent configuration']),
     ],
 )
-def test_the_hint_about_the_user_is_given_only_if_a_machine_of_the_job_refuses_it(user, facts, protocol, hints):
-    """An agent of protocol 6 needs root in `run_as`, even if it runs as root."""
+def test_the_hint_about_the_user_is_given_only_if_a_machine_of_the_job_refuses_it(user, facts, hints):
     facts = {f"meshcron.{key}": value for key, value in facts.items()}
-    members = [replace(member("one", tags={"role": "db"}), facts=facts, protocol=protocol), member("other")]
+    members = [replace(member("one", tags={"role": "db"}), facts=facts), member("other")]
     found = messages(members, hints=True, run_as_user=user, tags={"role": "db"})
     assert [one.partition(",")[0] for one in found] == hints
 

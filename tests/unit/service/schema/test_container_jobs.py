@@ -6,8 +6,6 @@ import pytest
 
 from meshcron.core.runner.specs import check_of, spec_of
 from meshcron.errors import InvalidRequest
-from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.service.schema import forms
 
 JOB = {"name": "dump", "schedule": "@daily", "command": "pg_dumpall"}
@@ -51,7 +49,7 @@ def test_a_container_job_with_a_timeout_lock_or_replace_policy_must_be_stoppable
     """These options rely on stopping the job's process inside the container. So the order for such a job has the
     `must_stop` flag."""
     # The job's `only_if` check also runs in the container, but has no such flag. A job without a container never has
-    # it, so its orders stay the same for older agents.
+    # it.
     job = forms.job_form(JOB | fields | {"container": "db", "only_if": "pg_isready"})
     specs = spec_of(job, 1, 1), check_of(job, 1, 1), spec_of(forms.job_form(JOB | fields), 1, 1)
     assert [(spec.container, spec.must_stop) for spec in specs] == [("db", must_stop), ("db", False), ("", False)]
@@ -61,12 +59,6 @@ def test_a_container_job_with_a_timeout_lock_or_replace_policy_must_be_stoppable
 def test_malformed_container_name_is_refused(name: str) -> None:
     with pytest.raises(InvalidRequest, match=r"^container"):
         forms.job_form(JOB | {"container": name})
-
-
-def test_naming_a_container_by_compose_project_and_service_needs_protocol_6() -> None:
-    jobs = [forms.job_form(JOB | {"container": name}) for name in ("db", "shop/db")]
-    rest = dict.fromkeys(("seen_revision", "seen_cursor_wall_us", "wall_us", "cursor_wall_us", "next_wall_us"), 0)
-    assert [PROTOCOL_SCHEMA.needs(JobPut(job=job, **rest)) for job in jobs] == [5, 6]
 
 
 PINNED = {"container": "db", "tags": {"meshcron.host": "nas"}}

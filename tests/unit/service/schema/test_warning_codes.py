@@ -1,14 +1,9 @@
-"""`warning_exit_codes`: the combinations that are refused, and the protocol that it and its event need."""
+"""`warning_exit_codes`: the combinations that are refused."""
 
-import msgspec
 import pytest
 
 from meshcron.core.runner.specs import check_of, spec_of
-from meshcron.domain.model import Resource
-from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
-from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.service.advice.warning_codes import misleading_warning_codes
 from meshcron.service.schema import forms
 
@@ -59,16 +54,3 @@ def test_the_agent_gets_the_codes_as_success_codes_but_not_for_the_check():
 def test_warning_codes_that_can_mislead_get_advice(fields, text):
     found = [one.text[: len(text)] for one in misleading_warning_codes(forms.job_form(JOB | fields))]
     assert found == ([text] if text else [])
-
-
-def test_the_field_and_the_event_need_protocol_7():
-    def put(**fields):
-        job = forms.job_form(JOB | fields)
-        return entries.JobPut(
-            job=job, seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0
-        )
-
-    body = msgspec.json.encode(Receiver(kind="mail", to="ops@example.org", on=("warning",))).decode()
-    some = put(), put(warning_exit_codes=[], notify={"on": ["warning"]}), put(warning_exit_codes=[])
-    assert [PROTOCOL_SCHEMA.needs(one) for one in some] == [7, 7, 1]
-    assert PROTOCOL_SCHEMA.needs(entries.ResourcePut(Resource("receiver", "ops", body))) == 7

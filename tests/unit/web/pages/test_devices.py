@@ -94,18 +94,6 @@ def test_a_device_of_an_earlier_version_keeps_its_date(browser: Browser, cluster
     assert not signed_in(browser)
 
 
-def test_a_device_is_extended_only_after_the_cluster_has_raised_its_protocol(
-    browser: Browser, cluster: FakeCluster
-) -> None:
-    """Until then the owner can go back to the previous version, and a look at a page must not end that."""
-    cluster.protocol = 6
-    remember(browser)
-    cluster.wall_us += 2 * DAY_US
-    assert (signed_in(browser), renewals(cluster)) == (True, 0)
-    cluster.protocol = 7
-    assert (signed_in(browser), renewals(cluster)) == (True, 1)
-
-
 def test_a_device_is_extended_as_soon_as_the_cluster_has_a_leader_again(browser: Browser, cluster: FakeCluster) -> None:
     remember(browser)
     cluster.wall_us += DAY_US
@@ -267,7 +255,6 @@ def test_a_login_link_is_refused_if_its_token_already_has_the_maximum_number_of_
         ("leader", "", 503, "the cluster has no leader"),
         ("fails", NoLeader("the leader has stepped down"), 503, "the leader has stepped down"),
         ("fails", OutcomeUnknown("not confirmed"), 503, "not confirmed"),
-        ("protocols", {"agent1": 4, "agent2": 4}, 409, "upgrade all machines"),
     ],
 )
 def test_a_login_link_stays_valid_after_a_temporary_cluster_error(
@@ -275,7 +262,7 @@ def test_a_login_link_stays_valid_after_a_temporary_cluster_error(
 ) -> None:
     """The user opens the link, but the cluster cannot register the device at that moment. Once the cluster has
     recovered, the same link works."""
-    cluster.protocol, path = 4, role_link(browser, "viewer").json["path"]
+    path = role_link(browser, "viewer").json["path"]
     shown, before = browser.get(path), getattr(cluster, attribute)
     setattr(cluster, attribute, value)
     refused = browser.press(path, shown)
@@ -317,8 +304,8 @@ def test_a_browser_cannot_claim_a_unix_user(browser: Browser, cluster: FakeClust
     assert (pause.by, pause.actor) == (name or "somebody on agent1", f"{name or 'local node-1'}@127.0.0.1")
 
 
-def test_a_cookie_of_an_earlier_version_is_replaced(browser: Browser) -> None:
-    """Version 0.2.0 used the same cookie name with and without TLS. Such a cookie is valid until the next sign-in."""
+def test_a_sign_in_without_tls_replaces_a_cookie_with_the_name_for_tls(browser: Browser) -> None:
+    """The scheme has no effect on which cookie counts, so the other one would take precedence."""
     browser.cookie = browser.sign_in("viewer").cookie.replace("-http=", "=", 1)
     assert browser.get(SETTINGS).status == 403
     assert browser.sign_in("admin").get(SETTINGS).status == 200
@@ -385,17 +372,6 @@ def test_a_user_who_signs_in_through_a_proxy_gets_no_offer_to_remember_the_devic
     browser = visit(proxy=PROXY).sign_in("admin")
     for cookie in ({}, {"Cookie": browser.cookie}):
         assert browser._client("GET", REMEMBER, headers=ANNA | cookie).headers["Location"] == "/ui/"
-
-
-def test_a_cluster_on_an_older_protocol_does_not_offer_to_remember_devices(
-    browser: Browser, cluster: FakeCluster
-) -> None:
-    cluster.protocol = 4
-    assert "Remember this device" in page(browser, "/ui/login")
-    cluster.protocols = dict.fromkeys(cluster.names.values(), 4)
-    assert "Remember this device" not in page(browser, "/ui/login")
-    assert (remember(browser).status, browser.cookie) == (409, "")
-    assert browser.get(link(browser)).headers["Location"] == "/ui/"
 
 
 def test_a_role_in_the_query_is_refused_instead_of_ignored(browser):

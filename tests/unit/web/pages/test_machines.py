@@ -96,7 +96,7 @@ def test_the_former_url_of_the_machines_page_still_works(admin):
 
 
 def test_the_machines_page_shows_the_load_of_each_machine_that_reports_it(admin):
-    """One machine reports its load, and the page shows it. The other runs an older version that does not, and is listed
+    """One machine reports its load, and the page shows it. The other has sent no heartbeat yet, and is listed
     without a load."""
     text = words(page(admin, "/ui/machines"))
     assert "agent1 10.0.0.1 online leader role= web 0 / 8 0.42 / 4 0 ms" in text

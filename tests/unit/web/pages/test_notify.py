@@ -39,14 +39,6 @@ def test_a_receiver_is_added_listed_and_removed(admin: Browser, cluster: FakeClu
     assert ("receiver", "chat") not in cluster.resources
 
 
-def test_the_web_ui_warns_that_a_receiver_gets_no_alerts_about_machines(admin: Browser, cluster: FakeCluster) -> None:
-    cluster.protocol = 1
-    cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
-    created = admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
-    shown = words(page(admin, created.headers["Location"]))
-    assert "failures, recoveries, missed runs none yet Send test Edit Remove it has no machine alerts" in shown
-
-
 def test_an_invalid_receiver_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:
     """The form keeps the entered values, except for the password."""
     typed = {"receiver": "ops", "to": "me.org", "kind": "", "server": "mail.lan", "password": "hunter2"}

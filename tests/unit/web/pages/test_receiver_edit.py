@@ -28,8 +28,8 @@ MAIL = {"to": "me@example.org", "server": "smtp://me@mail.lan:587", "password": 
 @pytest.fixture
 def saved(monkeypatch: pytest.MonkeyPatch) -> list[Receiver]:
     """Each receiver that is stored, before its encryption."""
-    found, store = list[Receiver](), Receivers._store
-    monkeypatch.setattr(Receivers, "_store", lambda *given: found.append(given[3]) or store(*given))
+    found, store = list[Receiver](), Receivers.put
+    monkeypatch.setattr(Receivers, "put", lambda *given: found.append(given[3]) or store(*given))
     return found
 
 

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.admin.secrets import secret_of
 from meshcron.vault import Vault
@@ -96,8 +97,7 @@ def test_an_unknown_agent_version_is_not_reported_as_a_mismatch(admin: Browser, 
     cluster.versions = {"agent2": "0.2.0"}
     shown = words(page(admin, PATH))
     assert ("support the same protocol" in shown, "unavailable" in shown) == (True, False)
-    cluster.protocol = 1
-    cluster.versions, cluster.protocols = {}, {"agent2": 3}
+    cluster.versions, cluster.protocols = {}, {"agent1": PROTOCOL + 1}
     assert "new features are unavailable" in words(page(admin, PATH))
 
 
