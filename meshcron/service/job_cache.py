@@ -12,15 +12,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.cache import Cache
-from meshcron.containment import Contained, contain
+from meshcron.containment import contain
 from meshcron.domain.constants import INDEFINITE_US, MINUTE_US
 from meshcron.domain.model import Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
-from meshcron.pacing import paced
-from meshcron.service.health.from_history import statuses_of
 from meshcron.service.health.groups import FailureGroups
-from meshcron.service.health.status import JobStatus, Statuses
+from meshcron.service.health.status import JobStatus, Statuses, statuses_of
 from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
@@ -94,7 +92,6 @@ class JobCache:
     def __init__(self, service: Service, last_runs: LastRuns) -> None:
         self.service = service
         self.last_runs = last_runs
-        self.missed_runs = last_runs.missed
         self.groups = FailureGroups(service)
         self._runs: Cache[str, list[RunSummary]] = Cache(JOBS_MAX)
         self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
@@ -102,8 +99,6 @@ class JobCache:
         self.pictures: Cache[str, str] = Cache(LONG_PASTS_MAX)
         """The rendered timeline row of each job."""
         self._frequent: Cache[tuple[str, str], bool] = Cache(SCHEDULES_MAX)
-        self.has_results = False
-        """Whether `load_results` has completed once."""
         self._jobs: Cache[None, _Scan] = Cache(1)
 
     def jobs(self) -> Sequence[JobAttributes]:
@@ -112,7 +107,7 @@ class JobCache:
 
     def statuses(self, now_us: int) -> Statuses:
         """Finds the status of jobs. The result serves one request."""
-        return statuses_of(self.service, self.last_runs, now_us)
+        return statuses_of(self.service, now_us)
 
     def needing_attention(self) -> Sequence[tuple[JobAttributes, JobStatus]]:
         """The jobs that need attention, by urgency and then by the time of their newest problem.
@@ -152,23 +147,7 @@ class JobCache:
             return True
         if attrs.job.disabled:
             return False
-        if not health.is_derived:
-            return bool(attrs.error_count or attrs.last_status in FAILURES or self.missed_runs.of(attrs))
         return any(record.problems or record.overdue for record in health.by_job.get(attrs.uid, {}).values())
-
-    async def load_results(self) -> None:
-        """Loads what the statuses need from the history before protocol 6, without blocking the event loop."""
-        jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
-        if self.service.catalog.health.is_derived:
-            jobs = []
-        async for attrs in paced(
-            [attrs for attrs in jobs if not (last_runs.is_known(attrs) and missed_runs.is_known(attrs))]
-        ):
-            if self.service.catalog.named(attrs.job.name) is not None:
-                with Contained(attrs.job.name):
-                    last_runs.of(attrs)
-                    missed_runs.of(attrs)
-        self.has_results = True
 
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
@@ -282,7 +261,7 @@ class JobCache:
                 count = min(TICKS_MAX, (until_us - ticks[0]) // step_us + TICKS_FEW)
                 ticks = self._explain(job, count).next_wall_us
             return ComingTicks(found.words, ticks)
-        except MeshcronError:  # an older agent accepted a schedule that this one rejects
+        except MeshcronError:  # the schedule was stored by a version that accepted it
             return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:

@@ -12,7 +12,6 @@ from meshcron.domain.health import Health, Problem
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
-from meshcron.service.missed_run import MissedRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
@@ -40,8 +39,6 @@ class LastRuns:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._known: Cache[int, tuple[LastRun, int]] = Cache(KNOWN_MAX)
-        self.missed = MissedRuns(service)
-        """A missed run has no result, so the other methods ignore it."""
 
     def of(self, attrs: JobAttributes) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run.
@@ -84,10 +81,6 @@ class LastRuns:
             and (not machines or not health.node_id or problem.machine in machines)
         )
         return min(limits_us, default=succeeded_us)
-
-    def is_known(self, attrs: JobAttributes) -> bool:
-        """Whether the other methods need no disk access for this job."""
-        return not attrs.error_count or self._known.get(attrs.uid, _counters(attrs)) is not None
 
     def _read(self, attrs: JobAttributes) -> tuple[LastRun, int]:
         if attrs.error_count and (known := self._known.get(attrs.uid, _counters(attrs))):

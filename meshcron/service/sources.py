@@ -98,7 +98,7 @@ class HealthSource(Protocol):
     def suspensions(self) -> Mapping[int, Suspension]: ...
     @property
     def is_derived(self) -> bool:
-        """Whether the records are complete. They are not before protocol 6, and for a moment after the upgrade."""
+        """Whether the records are complete. In old data they are not, until migrations/health.py has run."""
 
 
 class HeldLock(Protocol):

@@ -44,8 +44,8 @@ from meshcron.domain.model import (
 from meshcron.domain.notices import SOMETIMES_OFFLINE, Delivery, Receiver
 from meshcron.domain.reasons import OVERLAP
 from meshcron.formats.audit import Note, Record
+from meshcron.migrations.health import health_from_history
 from meshcron.service.cluster_views import AgentView, MemberView
-from meshcron.service.health.from_history import health_from_history
 from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import with_seen
 from meshcron.service.sources import Explained

@@ -68,6 +68,8 @@ ON_A_WORKER = "this machine is a worker, which has no such token; use another ma
 
 NOT_VERIFIED = "this agent could not verify the token when the request arrived; try again"
 
+NOT_CONVERTED = "the status of the jobs is unknown until a leader has converted the data of an older version; try again"
+
 JSON_HEADER = "application/json; charset=UTF-8"
 TEXT_HEADER = "text/plain; charset=UTF-8"
 
@@ -94,6 +96,9 @@ class Handler(RequestHandler):
     """HTTP method -> the required role. Other methods get 405. Derived from `OPERATIONS`; only web pages set it."""
     LOCAL: ClassVar[bool] = False
     """True: the path is about this agent, so its requests are never forwarded."""
+    NEEDS_HEALTH: ClassVar[bool] = True
+    """False: the path shows no job's status, so it also works while old data has no health records. That is the
+    default of a LOCAL path."""
     STREAMS: ClassVar[bool] = False
     """True: the path delivers events or output as they occur, also without a leader."""
     TAKES_FORMS: ClassVar[bool] = False
@@ -111,6 +116,8 @@ class Handler(RequestHandler):
     def __init_subclass__(cls) -> None:
         """Collects the operations. An undeclared method that overrides a declared one does not inherit its role."""
         super().__init_subclass__()
+        if "LOCAL" in vars(cls) and "NEEDS_HEALTH" not in vars(cls):
+            cls.NEEDS_HEALTH = not cls.LOCAL
         methods = {name: getattr(cls, name.lower(), None) for name in cls.SUPPORTED_METHODS}
         declared = {name: found for name, method in methods.items() if (found := getattr(method, "operation", None))}
         if declared or cls.OPERATIONS:
@@ -144,7 +151,7 @@ class Handler(RequestHandler):
         is_verified = need == "open" or self.auth_result.is_verified
         forwarder = self.context.forwarder
         if is_verified:
-            self._authorize(need)
+            self._admit(need)
             if self.request.method in {"GET", "HEAD"}:
                 if forwarder and not self.LOCAL and forwarder.is_stale():
                     self.is_stale = True
@@ -166,16 +173,21 @@ class Handler(RequestHandler):
             raise NoLeader(NOT_VERIFIED)  # this agent became leader after the headers arrived
         return self.forward_to(forwarder, to, *self.forwarded_request()) if to else None
 
-    def _authorize(self, need: Need) -> None:
-        """Raises Forbidden unless the caller has the role, or a token for the job of an operation that admits one."""
-        caller = self.auth_result.caller
-        if need == "open" or (caller and caller.may(need)):
-            return
-        if caller is None or caller.jobs is None:
-            hint = ON_A_WORKER if caller and caller.role == "local" else ""
-            raise Forbidden(f"this needs a token with the role {need}", hint)
-        operation = self._operation
-        caller.check_job(self.job_uid() if operation and operation.job_tokens else 0)
+    def _admit(self, need: Need) -> None:
+        """Raises Forbidden unless the caller has the role, or a token for the job of an operation that admits one.
+
+        Raises NoLeader while a failed job could look fine, because old data has no health records yet. That includes
+        writes, whose responses have statuses too and must not fail after the change is stored.
+        """
+        caller, catalog = self.auth_result.caller, self.context.service.catalog
+        if need != "open" and not (caller and caller.may(need)):
+            if caller is None or caller.jobs is None:
+                hint = ON_A_WORKER if caller and caller.role == "local" else ""
+                raise Forbidden(f"this needs a token with the role {need}", hint)
+            operation = self._operation
+            caller.check_job(self.job_uid() if operation and operation.job_tokens else 0)
+        if not catalog.health.is_derived and catalog.uids and self.NEEDS_HEALTH:
+            raise NoLeader(NOT_CONVERTED)
 
     def refuse_ignored(self, operation: Operation, body: JsonObject) -> None:
         """Raises InvalidRequest if a write would ignore a dry run or a limit."""
@@ -233,7 +245,7 @@ class Handler(RequestHandler):
         passed = {name: given[name] for name in FORWARDED_HEADERS if name in given}
         if CONSISTENT in given and self.is_consistent_read(self.request):
             passed[CONSISTENT] = "true"
-        if self.session:  # older agents know only this name
+        if self.session:  # between agents, the cookie has one name
             passed["Cookie"] = f"{self.context.authenticator.tickets.cookie}={self.session}"
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})

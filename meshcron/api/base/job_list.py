@@ -20,8 +20,7 @@ from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.pacing import Turnstile, batches, paced
-from meshcron.service.health.from_history import statuses_of
-from meshcron.service.health.status import Statuses
+from meshcron.service.health.status import Statuses, statuses_of
 from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.schema import fields, views
@@ -135,7 +134,7 @@ class JobLists:
 
     def statuses(self) -> Statuses:
         """Finds the status of jobs, for one request."""
-        return statuses_of(self._service, self._last_runs, self._wall_clock_us())
+        return statuses_of(self._service, self._wall_clock_us())
 
     def _shared_statuses(self) -> Statuses:
         """Like `statuses`, but for all responses in this iteration of the event loop, such as those of one commit.

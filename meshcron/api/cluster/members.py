@@ -80,6 +80,8 @@ TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as
 
 
 class MembersHandler(Handler):
+    NEEDS_HEALTH: ClassVar = False
+
     @operation(Section.CLUSTER, "local", "List the members", *PAGE, short=short.member)
     def get(self) -> Listing[MemberJson]:
         return self.table([member_json(member) for member in self.context.service.cluster.member_views()])
@@ -144,6 +146,8 @@ class LeaveHandler(Handler):
 
 
 class LeaderHandler(Handler):
+    NEEDS_HEALTH: ClassVar = False
+
     @operation(Section.CLUSTER, "local", "Show the leader")
     def get(self) -> MemberJson:
         return member_json(self.context.service.leader())

@@ -75,6 +75,7 @@ def label(name: str, value: str) -> str:
 
 class MetricsHandler(Handler):
     LOCAL: ClassVar = True
+    NEEDS_HEALTH: ClassVar = True
 
     @operation(
         Section.MONITORING,

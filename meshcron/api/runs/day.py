@@ -62,7 +62,6 @@ class DayHandler(Handler):
         """A row for each job, the most important ones first."""
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         window, page = _parse_query(self.query, now_us), self.query.page(())
-        await job_cache.load_results()
         first, others = jobs_of_day(job_cache, window)
         length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
         chosen = [*first, *others][page.start : page.start + length]

@@ -102,7 +102,6 @@ class HealthStatsHandler(Handler):
     @operation(Section.MONITORING, "viewer", "Count the jobs by their status, and name the most urgent")
     async def get(self) -> HealthStatsJson:
         job_cache = self.context.job_cache
-        await job_cache.load_results()
         statuses, counts = job_cache.statuses(self.context.wall_clock_us()), dict.fromkeys(WORDS, 0)
         warnings: list[tuple[JobAttributes, JobStatus]] = []
         codes: list[WarningCodeJson] = []
@@ -148,7 +147,6 @@ class StatsHandler(Handler):
         Parameter("days", Annotated[int, about("How many days to count, including today.", 1, DAYS_MAX)]),
     )
     async def get(self) -> StatsJson:
-        await self.context.job_cache.load_results()
         days = self.query.whole("days", 1, DAYS_MAX) or DAYS_DEFAULT
         context, now_us = self.context, self.context.wall_clock_us()
         service, jobs, members = context.service, context.job_cache.jobs(), context.service.cluster.member_views()

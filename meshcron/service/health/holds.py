@@ -71,11 +71,9 @@ class Holds:
         now_us: int,
         notes: Callable[[int], Sequence[Note]],
         is_blacked_out: Callable[[Job], bool],
-        *,
-        shows_retries: bool,
     ) -> None:
         self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
-        self.is_blacked_out, self._shows_retries = is_blacked_out, shows_retries
+        self.is_blacked_out = is_blacked_out
         self.offline = {member.node_id: member for member in members if member.status == FAILED}
         self._names = {member.name for member in members if member.status != LEFT}
         self._offline_names = {member.name for member in self.offline.values()}
@@ -150,7 +148,7 @@ class Holds:
         if attrs.uid not in self._catalog.pending:
             return
         waiting = self._catalog.waiting_for(attrs.uid) if attrs.uid in self._catalog.retrying else ()
-        if self._shows_retries and any(run.is_retry and not run.is_backfill for run in waiting):
+        if any(run.is_retry and not run.is_backfill for run in waiting):
             yield Hold("waiting", WAITING_FOR_RETRY)
         offline = self._offline_names.intersection(self._catalog.waits_for(attrs.uid))  # one may be back
         if machines := offline.difference(self._paused):

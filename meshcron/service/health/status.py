@@ -25,8 +25,9 @@ from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import Hold, Holds
 from meshcron.service.health.words import Word
 from meshcron.service.seen import covers
+from meshcron.service.service import Service
 from meshcron.service.sources import CatalogSource, JobAttributes
-from meshcron.service.standalone import Note
+from meshcron.service.standalone import MachineNotes, Note
 
 Sentence = tuple[str | int, ...]
 """Text and wall times, which each surface shows in its own zone."""
@@ -96,10 +97,7 @@ class _Verdict(NamedTuple):
 
 
 class Statuses:
-    """Finds the status of jobs at one moment, from memory alone.
-
-    `notes` are those of the standalone jobs. `from_history` replaces the health records until the cluster has them.
-    """
+    """Finds the status of jobs at one moment, from memory alone. `notes` are those of the standalone jobs."""
 
     def __init__(
         self,
@@ -107,12 +105,10 @@ class Statuses:
         members: Sequence[MemberView],
         now_us: int,
         notes: Callable[[int], Sequence[Note]] = lambda _: (),
-        from_history: Callable[[JobAttributes], Health] | None = None,
         is_blacked_out: Callable[[Job], bool] = lambda _: False,
     ) -> None:
         self._catalog, self._now_us = catalog, now_us
-        self._from_history = None if catalog.health.is_derived else from_history
-        self._holds = Holds(catalog, members, now_us, notes, is_blacked_out, shows_retries=not self._from_history)
+        self._holds = Holds(catalog, members, now_us, notes, is_blacked_out)
         self._plain: dict[object, JobStatus] = {}
         self.errors: dict[str, str] = {}
         """The cause for each job that the request has failed to describe, by name. `Contained` adds to it."""
@@ -164,9 +160,7 @@ class Statuses:
         """
         job, uid, catalog = attrs.job, attrs.uid, self._catalog
         records: Collection[Health] = ()
-        if self._from_history:
-            records = (self._from_history(attrs),)
-        elif job.listed and (by_machine := catalog.health.by_job.get(uid)):
+        if job.listed and (by_machine := catalog.health.by_job.get(uid)):
             records = by_machine.values()
 
         result = ""
@@ -360,6 +354,12 @@ class Statuses:
             note = hold.note if hold else sleep_words(asleep)
             why = *why, f" {_sentence(note)}"
         return why
+
+
+def statuses_of(service: Service, now_us: int) -> Statuses:
+    """Finds the status of a cluster's jobs. The result serves one request."""
+    members, notes = service.cluster.member_views(), MachineNotes(service).of
+    return Statuses(service.catalog, members, now_us, notes, service.schedules.is_blacked_out)
 
 
 def _overdue_records(attrs: JobAttributes, records: Collection[Health], *, with_acknowledged: bool) -> list[Health]:

@@ -49,6 +49,7 @@ class MachinesPage(Page):
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "admin"}
     HERE = "Machines"
+    NEEDS_HEALTH = False  # it must show the machines whose version keeps the cluster from having a leader
 
     async def get(self) -> None:
         service, times = self.context.service, self.times()

@@ -1,14 +1,13 @@
-"""`MissedRuns` finds the run that a job has missed, in the records that the real catalog writes."""
+"""`missed_in_history` finds the run that a job has missed, in the records that the real catalog writes."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.commands import RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.service.missed_run import MissedRuns
+from meshcron.migrations.health import missed_in_history
 from meshcron.service.service import Service
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.core.classroom import ROOM, classroom
@@ -16,14 +15,13 @@ from tests.unit.core.disk import second
 
 
 class Reader(FakeCluster):
-    """A fake cluster whose tables and metrics come from a real catalog (`Book`) with one job."""
+    """A fake cluster whose tables come from a real catalog (`Book`) with one job."""
 
     def __init__(self, machines=2, **fields):
         super().__init__()
-        self.book = book = classroom(4, machines)
+        self.book = book = classroom(machines)
         book.put(**{"start_deadline_us": 60 * SECOND_US, "catch_up": "skip", **fields})
-        self.queries, self.has_metrics = 0, True
-        service = Service(
+        self._service = Service(
             propose=self.propose,
             catalog=book.state,
             tables=self,
@@ -32,20 +30,10 @@ class Reader(FakeCluster):
             read_output=self.read_output,
             containers=self.containers,
         )
-        self.missed_runs = MissedRuns(service)
 
     def history(self, **query):
-        self.queries += 1
-        if not self.disk_lags:
-            self.rows = sorted(self.book.disk.executions(), key=lambda one: one.index)
+        self.rows = sorted(self.book.disk.executions(), key=lambda one: one.index)
         return super().history(**query)
-
-    def applied_index(self):
-        return self.book.index - self.disk_lags
-
-    def run_counts(self, uid):
-        catalog = self.book._catalog
-        return catalog.run_counts.get(uid, RunCounts()) if self.has_metrics else RunCounts()
 
     def run(self, tick, kind="ended", **how):
         """Launch a tick, and end it on its online machines."""
@@ -54,7 +42,7 @@ class Reader(FakeCluster):
 
     def missed(self):
         """Return the second at which the missed run was due and its machines, or None."""
-        found = self.missed_runs.of(self.book.state.named("job"))
+        found = missed_in_history(self._service, self.book.state.named("job"))
         return found and ((found.due_us - second(0)) // SECOND_US, found.agents)
 
 
@@ -130,7 +118,6 @@ def test_an_execution_that_never_started_counts_as_missed_only_after_its_start_d
     *_, order = reader.book.launch(1, targets=targets).opened
     reader.book.end(order, "skipped", at=at, reason=AGENT_WAS_AWAY)
     assert reader.missed() == expected
-    assert bool(reader.run_counts(order.uid).missed_wall_us) == bool(expected)
 
 
 def test_a_lost_execution_counts_as_missed_once_its_agent_reports_that_it_never_started():
@@ -142,35 +129,3 @@ def test_a_lost_execution_counts_as_missed_once_its_agent_reports_that_it_never_
     assert reader.missed() is None
     reader.book.end(order, "skipped", reason=AGENT_WAS_AWAY)
     assert reader.missed() == (1, ("agent2",))
-
-
-def test_checking_for_missed_runs_reads_the_disk_only_once_while_runs_succeed():
-    reader = Reader()
-    for tick in range(1, 6):
-        reader.run(tick)
-        assert reader.missed() is None
-    assert reader.queries == 1
-
-
-def test_missed_run_is_found_after_its_delayed_write_reaches_the_disk():
-    reader = Reader()
-    reader.run(1)
-    assert reader.missed() is None
-    reader.disk_lags = 1
-    reader.run(2, targets=(), down=(2,))
-    assert reader.missed() is None
-    reader.disk_lags = 0
-    assert reader.missed() == (2, ("agent2",))
-
-
-def test_an_agent_finds_a_missed_run_that_it_received_in_a_snapshot():
-    """An agent that loads a snapshot does not apply the log entries one by one. It must still report a missed run that
-    the snapshot contains."""
-    reader = Reader()
-    # The metrics count only entries that this agent has applied itself.
-    reader.has_metrics = False
-    reader.run(1)
-    assert reader.missed() is None
-    reader.run(2, targets=(), down=(2,))
-    reader.book.restart()
-    assert reader.missed() == (2, ("agent2",))
