@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.formats import entries
-from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 
@@ -68,11 +66,10 @@ def test_a_child_waits_for_the_last_attempt_of_its_parent() -> None:
     assert [row.kind for row in book.pending.values()] == ["child"]
 
 
-@pytest.mark.parametrize("protocol", [FIRST, PROTOCOL])
-def test_a_child_waits_until_its_parent_has_finished_on_every_agent(protocol: int) -> None:
+def test_a_child_waits_until_its_parent_has_finished_on_every_agent() -> None:
     """A failure on one agent makes the parent's run a failure, in whatever order the executions end."""
     for order in ((0, 1, 2), (2, 1, 0), (1, 0, 2)):
-        book = Book(members=3, protocol=protocol)
+        book = Book(members=3)
         book.put()
         book.put("good", parent_jobs=("job",), when="success")
         book.put("bad", parent_jobs=("job",), when="failure")
@@ -104,23 +101,6 @@ def test_a_disabled_child_does_not_run(book: Book) -> None:
     assert book.pending == {}
 
 
-def test_in_the_first_protocol_a_child_of_two_parents_waits_for_both() -> None:
-    """The child is triggered once both parents have finished since its last run. Then it waits for both again."""
-    book = Book(protocol=FIRST)
-    book.put("left")
-    book.put("right")
-    book.put("child", parent_jobs=("left", "right"))
-    for tick in (1, 3):
-        book.end(book.launch(tick, "left").opened[0])
-        book.end(book.launch(tick + 1, "left").opened[0])
-        assert list(book.pending) == [f"join|{book.uid('child')}"]
-        book.end(book.launch(tick, "right").opened[0])
-        (row,) = book.pending.values()
-        assert (row.kind, row.uid) == ("child", book.uid("child"))
-        book.end(book.launch_pending(row.key).opened[0])
-        assert book.pending == {}
-
-
 def test_a_chain_of_child_jobs_runs_in_order(book: Book) -> None:
     book.put("second", parent_jobs=("job",))
     book.put("third", parent_jobs=("second",))
@@ -140,19 +120,13 @@ def parent_variables(book: Book) -> dict[str, str]:
 
 
 def test_a_child_gets_the_parent_result_in_its_environment() -> None:
-    """From protocol 3 on, a child run gets variables with the name, status, exit code and run ID of its parent. On
-    older protocols it gets none."""
-    book = Book(protocol=2)
+    """A child run gets variables with the name, status, exit code and run ID of its parent."""
+    book = Book()
     book.put()
     book.put("child", parent_jobs=("job",), when="always")
-    first = book.launch(1).opened[0]
-    book.end(first, success=False)
-    assert parent_variables(book) == {}
-    book.launch_pending(book.waiting[0].key)
-    book.apply(entries.ProtocolVersion(PROTOCOL))
-    second_run = book.launch(2).opened[0]
-    book.end(second_run, success=False)
-    assert parent_variables(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "1", "_RUN": second_run.run_id}
+    parent = book.launch(1).opened[0]
+    book.end(parent, success=False)
+    assert parent_variables(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "1", "_RUN": parent.run_id}
 
 
 def test_a_child_sees_a_failure_if_its_parent_failed_on_one_of_two_agents() -> None:
@@ -166,3 +140,16 @@ def test_a_child_sees_a_failure_if_its_parent_failed_on_one_of_two_agents() -> N
     book.end(two)
     # The exit code is empty, because only the last execution's code is known by then.
     assert parent_variables(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "", "_RUN": one.run_id}
+
+
+def test_a_child_that_is_left_with_one_parent_forgets_what_the_others_have_triggered() -> None:
+    book = Book()
+    book.put()
+    book.put("other")
+    book.put("child", parent_jobs=("job", "other"))
+    book.end(book.launch(1, "other").opened[0])
+    book.pair()
+    book.put("child", parent_jobs=("job",))
+    assert list(book.state.joins) == [book.uid("child")]
+    book.end(book.launch(1).opened[0])
+    assert [row.kind for row in book.pending.values()] == ["child"]
