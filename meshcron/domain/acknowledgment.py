@@ -23,7 +23,7 @@ class Acknowledgment(msgspec.Struct, frozen=True, omit_defaults=True):
     missed_us: int = 0
     """The scheduled time of the acknowledged missed run; 0 = none."""
     index: int = 0
-    """The last log entry whose problems are acknowledged. The other fields cover problems from before protocol 6."""
+    """The last log entry whose problems are acknowledged. The other fields cover those derived from history."""
 
 
 def mark_of(job: Job) -> Acknowledgment | None:
@@ -31,7 +31,7 @@ def mark_of(job: Job) -> Acknowledgment | None:
     text = (job.metadata or {}).get(SEEN)
     try:
         return None if text is None else msgspec.json.decode(text, type=Acknowledgment)
-    except msgspec.MsgspecError:  # a user wrote this key through an older agent
+    except msgspec.MsgspecError:  # a stored job may have a user's value under this key
         return None
 
 

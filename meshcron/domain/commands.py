@@ -191,7 +191,7 @@ class WakeMember(Struct, frozen=True, tag="wake_member"):
 
 
 class RecordProblems(Struct, frozen=True, tag="record_problems"):
-    """Store the problems that jobs had at the upgrade to protocol 6, each with the uid of its job."""
+    """Store the problems that only migrated history shows, each with the uid of its job."""
 
     items: tuple[tuple[int, Problem], ...]
     is_last: bool

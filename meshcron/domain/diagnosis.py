@@ -168,7 +168,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
         """Whether the cluster uses etcd. This also holds on a worker, whose `etcd` is None."""
         return self.ledger == "etcd"
 
-    # Released agents report the next two only in words, so these are the only places that read those words.
+    # Agents report the next two only in words, so these are the only places that read those words.
 
     @property
     def has_broken_link(self) -> bool:

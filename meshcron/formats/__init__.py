@@ -1,4 +1,4 @@
 """What other versions and programs must be able to read: log entries, messages, database rows and backups.
 
-Start with `protocol.py`, which lists what each protocol version changed.
+Start with `protocol.py`, which says when a format may change.
 """

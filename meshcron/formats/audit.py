@@ -34,11 +34,11 @@ class Record(Struct, frozen=True, omit_defaults=True):
     new: Job | None = None
     """The job before (`old`) and after (`new`) the change. Unchanged fields are left at their defaults."""
     replaced: int = 0
-    """The revision of the job that an edit replaced; `index` is its new revision. 0 before protocol 4."""
+    """The revision of the job that an edit replaced; `index` is its new revision. Old records have 0."""
     revised: dict[int, int] = {}
     """The jobs that got the revision `index` without an edit: by uid, the revision that each had before."""
     is_ephemeral: bool = False
-    """The job was ephemeral both before and after the change, where it existed. False before protocol 9."""
+    """The job was ephemeral both before and after the change, where it existed. Old records have False."""
 
 
 def key_of(index: int) -> str:

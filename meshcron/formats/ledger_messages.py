@@ -18,7 +18,7 @@ class Fence(Struct, frozen=True, order=True, array_like=True):
 class Origin(Struct, frozen=True):
     """The member on which `meshcron recover` began a generation, and the data from which it continued.
 
-    Since protocol 11. A generation that began under a new node ID, as after a restore, has no origin.
+    A generation that began under a new node ID, as after a restore, has no origin.
     """
 
     node_id: str
@@ -125,7 +125,7 @@ class Appended(Struct, frozen=True, tag="appended", kw_only=True):
     last_index: int = -1
     """The last index of the sender's log, which may not be durable. Only used to detect data loss. -1 = not sent."""
     election_timeout_us: int = field(default=0, name="patience_us")
-    """The sender's election timeout; 0 = an older release, which uses its default."""
+    """The sender's election timeout; 0 = it confirms none, and so counts with the default."""
 
 
 class Forgotten(Struct, frozen=True, tag="forgotten", kw_only=True):

@@ -45,8 +45,7 @@ UNCONFIRMED_PROBES_MAX = 6
 limit on concurrent join requests (runtime/peers/mesh.py) is reserved for known agents."""
 
 GATES_MAX = 16
-"""The maximum number of join addresses sent to a new agent: three for each of five voters. The first release reads only
-the first five."""
+"""The maximum number of join addresses sent to a new agent: three for each of five voters."""
 
 _Placed = tuple[tuple[str, int], GateAddress]
 

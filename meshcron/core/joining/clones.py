@@ -70,12 +70,10 @@ class Clones:
         - "unproven": the request may be an old, delayed one. The sender must return a fresh `nonce` as `echo`.
         - "waits": undecided, for example because the other process with this node id may have just exited.
         """
-        if not profile.start_id:
-            return ""
         if profile.node_id == self._node_id:
             return self._classify_own(profile)
         beat = self._ring.beat_of(profile.node_id)
-        if beat is None or beat.profile.start_id in ("", profile.start_id):
+        if beat is None or beat.profile.start_id == profile.start_id:
             return ""
         if profile.node_id == self._only_voter() and not self._ring.is_heard(profile.node_id, now_boot_us):
             return ""  # if it was rolled back, no other agent can lead, and it finds that out itself (core/rollbacks)

@@ -17,10 +17,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import Hello, Wait, Welcome
 
 INQUIRY = "~inquiry"
-"""The `Hello.cluster` of a join request that must not lead to an admission.
-
-Older agents take it for an unused cluster, and only respond with their own. It sorts after every cluster id, so their
-cluster does not dissolve (`admission.meets`)."""
+"""The `Hello.cluster` of a join request that must not lead to an admission."""
 
 REFUSED_US = 5 * SECOND_US
 """How long after a rejection a new agent refrains from becoming the leader. It repeats its request every second."""

@@ -43,7 +43,7 @@ class Party(NamedTuple):
     cluster: str
     unused: bool
     size: int
-    """The number of members; 0 = unknown, because the agents are of an older release."""
+    """The number of members; 0 = unknown, because the response was meant for an agent without a cluster."""
 
 
 def meets(ours: Party, theirs: Party) -> Literal["stay", "dissolve", "alarm"]:

@@ -118,7 +118,7 @@ class Notifier:
             some, self._outcomes = self._outcomes[:OUTCOMES_MAX], self._outcomes[OUTCOMES_MAX:]
             self._ledger.propose(entries.NoticeOutcome(now_us, tuple(some)), turn)
         if self._final:
-            # In every protocol version, the catalog abandons a message whose result is dated after its expiry.
+            # The catalog abandons a message whose result is dated after its expiry.
             some, self._final = self._final[:OUTCOMES_MAX], self._final[OUTCOMES_MAX:]
             self._ledger.propose(entries.NoticeOutcome(now_us + GIVE_UP_US, tuple(some)), turn)
         if self._due_cluster_us is None or now_us < self._due_cluster_us:

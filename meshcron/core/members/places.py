@@ -27,7 +27,7 @@ class Place(Struct, frozen=True):
     """The ports and host addresses of one agent."""
 
     incarnation: int
-    """The incarnation of the agent that reported the addresses; 0 = not sent, as in the first release."""
+    """The incarnation of the agent that reported the addresses; 0 = unknown (`forget_incarnation`)."""
     endpoint: Endpoint
     hosts: tuple[str, ...]
     """All hosts at which the agent may be reached, best first."""
@@ -132,7 +132,7 @@ def hosts_of(agent: Profile | MemberInfo) -> tuple[str, ...]:
 def seen_at(hello: Hello, host: str) -> Hello:
     """Return the join request with `host`, the address it came from, added to the sender's addresses.
 
-    An agent may not know the address that others see, and meshcron's first release advertises only one address.
+    An agent may not know the address that others see.
     """
     addresses = _with(hosts_of(hello.profile), host)
     return replace(hello, profile=replace(hello.profile, addresses=addresses))

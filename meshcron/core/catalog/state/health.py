@@ -30,7 +30,7 @@ _execution = msgspec.json.Decoder(Execution).decode
 
 
 class Counting(Struct, frozen=True):
-    """When counting last started again for all jobs: at the upgrade, or at a step of the clock."""
+    """When counting last started again for all jobs: when the records began, or at a step of the clock."""
 
     index: int = 0
     wall_us: int = 0
@@ -52,9 +52,9 @@ class HealthStates(Struct):
     suspensions: dict[int, Suspension] = {}
     """By uid."""
     counting: Counting | None = None
-    """None until the leader has recorded the time of the upgrade to protocol 6."""
+    """None in migrated data without health records, until the leader has recorded when counting begins."""
     is_derived: bool = False
-    """True once the records have the problems from before the upgrade. Until then, only the history has them."""
+    """False in migrated data until the records have the problems that only its history shows."""
 
     def load(self, meta: Mapping[str, str]) -> None:
         for key, text in meta.items():

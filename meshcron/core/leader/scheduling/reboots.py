@@ -50,8 +50,8 @@ class Reboots:
     def _start_of(self, member: Member) -> int:
         """Return the number that identifies a member's current boot, or 0 if the member has sent no heartbeat yet.
 
-        This is the agent's start count at its first start after the boot. Older agents report only their current start
-        count, so they trigger the jobs on every start.
+        This is the agent's start count at its first start after the boot. Without that number, every start counts as a
+        boot.
         """
         if member.node_id == self._settings.node_id:
             return self._settings.boot_start or self._settings.incarnation

@@ -32,7 +32,7 @@ class Woken:
         beat = self._ring.beat_of(node_id)
         if node_id == self._own:
             awake_us = now.boot_us - self._known.awake_boot_us
-        elif beat and beat.awake_us:
+        elif beat:
             awake_us = beat.awake_us + self._ring.silent_us(node_id, now.boot_us)
         else:
             return None
