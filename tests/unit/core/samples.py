@@ -10,6 +10,7 @@ from meshcron.domain.commands import PutResource
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats.messages import Endpoint, Profile
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.lab import Lab
 
 
@@ -23,5 +24,12 @@ def receiver(lab: Lab, name: str = "ops", *, has_new_connection: bool = False, *
 
 def profile(name: str, node_id: str) -> Profile:
     return Profile(
-        node_id=node_id, name=name, public_key=name, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
+        node_id=node_id,
+        name=name,
+        public_key=name,
+        endpoint=Endpoint("", 0, 0, 0),
+        tags={},
+        facts={},
+        incarnation=1,
+        protocol=PROTOCOL,
     )

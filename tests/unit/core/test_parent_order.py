@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
 from meshcron.formats.pending import Join
 from meshcron.formats.pending_rows import value_of
-from meshcron.formats.protocol import PROTOCOL_SCHEMA, Change
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import PendingRow
 from meshcron.runtime.job_rounds import JobRounds
 from tests.unit.core.schedule_sets import Family, wall_us
@@ -21,10 +21,8 @@ def daily(hour):
     return f"0 {hour if hour == '*' else hour % 24} * * *"
 
 
-def family_at(hours, added_hour, protocol=Change.KEPT_ORDER):
-    family = Family(" | ".join(map(daily, hours)), MIDNIGHT_US + added_hour * HOUR_US - MINUTE_US)
-    family.upgrade(protocol)
-    return family
+def family_at(hours, added_hour):
+    return Family(" | ".join(map(daily, hours)), MIDNIGHT_US + added_hour * HOUR_US - MINUTE_US)
 
 
 def rounds(family):
@@ -81,7 +79,6 @@ def test_a_waiting_result_starts_the_child_although_the_new_time_of_its_parent_h
     schedules, moved, edited, start
 ):
     family = Family(schedules, MIDNIGHT_US - MINUTE_US)
-    family.upgrade(Change.KEPT_ORDER)
     family.play(wall_us(edited))
     family.edit("a", moved)
     family.play(wall_us(start))
@@ -104,12 +101,6 @@ def test_undoing_an_edit_restores_the_pairing_unless_one_of_the_two_edits_warns(
         name, pairing = rng.choice(sorted(hours)), rounds(family).describe()
         warnings = [edit(family, name, rng.randrange(24)), edit(family, name, hours[name])]
         assert rounds(family).describe() == pairing or any(warnings)
-
-
-def test_protocol_10_stores_no_boundary_and_warns_of_the_reversal():
-    family = family_at((2, 3), 6, Change.SCHEDULED_ROUNDS)
-    assert edit(family, "b", 11)
-    assert (family.state.joins, rounds(family).rounds.first.text) == ({}, daily(11))
 
 
 PROTOCOL_11_ENTRY = (

@@ -16,7 +16,7 @@ from tests.unit.core.samples import profile
 @pytest.fixture
 def lab() -> Lab:
     """A leading agent with a job that does not match its tags and has one retry."""
-    lab = Lab(unasked=1).start()
+    lab = Lab().start()
     lab.put(schedule="@manually", tags={"role": "db"}, retries=1, retry_delay_us=SECOND_US)
     return lab
 
@@ -31,7 +31,6 @@ def test_the_id_of_a_manual_run_shows_whether_the_user_named_its_agents() -> Non
 def test_a_manual_run_on_a_named_agent_ignores_the_tags_of_the_job(lab: Lab) -> None:
     """A user starts a job on a named agent that lacks the job's tags. The run and its retry both start there."""
     lab.run(on=("one", "one"))
-    assert lab.agent.state.protocol == 3
     lab.end_all(code=1)
     # The choice of agent survives a restart of the leader.
     lab.crash()

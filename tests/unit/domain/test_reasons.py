@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.waiting import store
 from meshcron.core.leader.placement import intents, overlap
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import Reason, explained, reason_of, reworded, shortlist
+from meshcron.domain.results import problem_of
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE
 from tests.unit.api.api_fake import FakeCluster
 
@@ -61,8 +61,7 @@ def skipped(reason):
 
 
 def test_each_stored_reason_text_maps_to_the_expected_reason_code_and_notification_event():
-    for protocol in (3, 4):
-        assert {text: (reason_of(text), problem_of(skipped(text), protocol)) for text in CODES} == CODES
+    assert {text: (reason_of(text), problem_of(skipped(text))) for text in CODES} == CODES
 
 
 def test_the_test_cases_cover_the_reasons_that_meshcron_gives_for_skipping_a_run():
@@ -74,10 +73,8 @@ def test_the_test_cases_cover_the_reasons_that_meshcron_gives_for_skipping_a_run
 def test_a_run_that_is_skipped_because_its_tag_is_paused_does_not_count_as_missed(tag):
     """The reason for the skip contains the tag, and these tags make it look like the reason of a missed run. It is
     still recognized as a pause."""
-    # Before protocol 4, such a run counts as missed, because all agents must compute the same catalog as older
-    # releases.
     final = skipped(Paused(tag).words)
-    assert (reason_of(final.reason), problem_of(final, 4), problem_of(final, 3)) == (Reason.PAUSED, "", "missed")
+    assert (reason_of(final.reason), problem_of(final)) == (Reason.PAUSED, "")
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,6 @@
 import pytest
 
 from meshcron.formats.containers import MachineContainers, stored_name, usable_names, why_waiting
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.containers import engine
 from tests.fake_engine import compose_labels
 
@@ -43,19 +42,17 @@ NAS = machine(
 def test_a_container_name_from_the_user_is_normalized_before_it_is_stored(typed, stored):
     """A user may type any of a container's names. The job stores one standard form: `PROJECT/SERVICE` of Docker
     Compose, or the container's own name."""
-    # Before protocol 6, the name is stored as typed, because older agents may not understand `PROJECT/SERVICE`.
-    assert [stored_name(typed, [NAS], protocol) for protocol in (5, PROTOCOL)] == [typed, stored]
+    assert stored_name(typed, [NAS]) == stored
 
 
 def test_a_container_name_is_not_normalized_if_the_result_would_match_two_machines():
     other = machine("pi", {"postgres": compose_labels("shop", "db"), "wiki-app-1": {}})
-    assert [stored_name(typed, [NAS, other], PROTOCOL) for typed in ("postgres", "app")] == ["postgres", "app"]
+    assert [stored_name(typed, [NAS, other]) for typed in ("postgres", "app")] == ["postgres", "app"]
 
 
 def test_each_container_is_offered_under_exactly_one_name():
     offered = ["odd-cache-1", "plain", "shop-web-1", "shop-web-2", "shop/db", "wiki-app-1"]
-    assert usable_names(NAS, PROTOCOL) == [stored_name(name, [NAS], PROTOCOL) for name in offered] == offered
-    assert [name for name in usable_names(NAS, 5) if "db" in name] == ["db", "shop-db-1"]
+    assert usable_names(NAS) == [stored_name(name, [NAS]) for name in offered] == offered
 
 
 def test_container_names_are_computed_in_linear_time():

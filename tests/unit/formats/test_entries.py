@@ -35,10 +35,9 @@ from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
 from meshcron.formats.pending import ParentRun
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.wake import RUNS_MAX, Wake
+from meshcron.migrations import health
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
-from meshcron.runtime import health_upgrade
 from meshcron.service.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
 from meshcron.service.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.text.values import TAG_BYTES_MAX
@@ -84,7 +83,7 @@ PROBLEM = Problem(
     run_id=RUN,
     execution_id=ID,
     machine=NAME,
-    reason=WORST * health_upgrade.REASON_CHARS_MAX,
+    reason=WORST * health.REASON_CHARS_MAX,
     due_wall_us=INSTANT,
     ended_wall_us=INSTANT,
 )
@@ -128,8 +127,7 @@ RESULT = reports.bounded(
         success=True,
         ending=TAIL,
         has_warning=True,
-    ),
-    PROTOCOL,
+    )
 )
 SHORT_RESULT = ResultItem(execution_id="", kind="lost")
 
@@ -290,7 +288,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.JobsOverdue: [
         entries.JobsOverdue(INSTANT, (entries.OverdueJob(INDEX, INDEX, ID, INDEX, False),) * overdue.ITEMS_MAX)
     ],
-    entries.ProblemsDerived: [entries.ProblemsDerived(((INDEX, PROBLEM),) * health_upgrade.PROBLEMS_PER_ENTRY, False)],
+    entries.ProblemsDerived: [entries.ProblemsDerived(((INDEX, PROBLEM),) * health.PROBLEMS_PER_ENTRY, False)],
     entries.JobSuspended: [entries.JobSuspended(INSTANT, INDEX, INDEX, "suspended", NAME, WORST * ERROR_CHARS_MAX)],
     entries.RollbackFound: [
         entries.RollbackFound(

@@ -1,11 +1,7 @@
-"""From protocol 4 on, every execution has a public id of its own."""
+"""Every execution has a public id of its own."""
 
 from __future__ import annotations
 
-import pytest
-
-from meshcron.formats import entries
-from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 
 
@@ -16,23 +12,19 @@ def launch_together(book, tick, names, **how):
     return [one.public_id for one in book.disk.executions() if one.id not in before]
 
 
-@pytest.mark.parametrize("protocol", [4, PROTOCOL])
-def test_executions_that_are_due_at_the_same_time_have_different_ids_in_the_api(protocol):
+def test_executions_that_are_due_at_the_same_time_have_different_ids_in_the_api():
     """Eight jobs are due at the same instant. Each execution gets its own `public_id`, the ID that users see. This also
     holds for skipped and waiting executions, and after a restart."""
-    book, names = Book(members=2, protocol=FIRST), "abcdefgh"
+    book, names = Book(members=2), "abcdefgh"
     for name in names:
         book.put(name)
-    old = launch_together(book, 1, names)
-    assert len(set(old)) == 1, "released agents compute the same rows"
-    book.apply(entries.ProtocolVersion(protocol))
-    new = launch_together(book, 2, names)
-    new += launch_together(book, 3, names, targets=(), reason="no agent matches its tags")
-    new += launch_together(book, 4, names, targets=(), down=(2,))
+    ids = launch_together(book, 2, names)
+    ids += launch_together(book, 3, names, targets=(), reason="no agent matches its tags")
+    ids += launch_together(book, 4, names, targets=(), down=(2,))
     book.restart()
-    new += launch_together(book, 4, names, trigger="manual", moves=False, targets=(2,))
-    assert len(set(new)) == len(new) == 4 * len(names)
-    assert {one.public_id for one in book.disk.executions()} == {*old, *new}
+    ids += launch_together(book, 4, names, trigger="manual", moves=False, targets=(2,))
+    assert len(set(ids)) == len(ids) == 4 * len(names)
+    assert {one.public_id for one in book.disk.executions()} == set(ids)
 
 
 def test_two_retries_that_move_to_one_machine_have_different_ids():

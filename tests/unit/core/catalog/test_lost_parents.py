@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL, Change
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.lost_parents import (
     RECOVERED,
@@ -28,12 +27,9 @@ def child_skips(book):
     return [one.reason for one in book.disk.executions() if one.uid == book.uid("child")]
 
 
-@pytest.mark.parametrize(
-    ("protocol", "runs", "skips"), [(PROTOCOL, [], ["parent failed: job"]), (Change.RECOVERED_WAITS - 1, [[1]], [])]
-)
-def test_a_recovery_before_the_retry_of_a_parent_skips_its_child(protocol, runs, skips):
-    book = recover_before_the_retry(family(protocol, retries=1))
-    assert (child_runs(book), child_skips(book)) == (runs, skips)
+def test_a_recovery_before_the_retry_of_a_parent_skips_its_child():
+    book = recover_before_the_retry(family(retries=1))
+    assert (child_runs(book), child_skips(book)) == ([], ["parent failed: job"])
 
 
 @pytest.mark.parametrize("when", ["failure", "always"])
@@ -45,7 +41,7 @@ def test_a_recovery_before_the_retry_of_a_parent_is_a_failure_for_its_other_chil
 
 
 def test_a_recovery_before_the_retry_of_an_ephemeral_job_keeps_the_job():
-    book = Book(members=2, protocol=PROTOCOL)
+    book = Book(members=2)
     book.put(retries=1, ephemeral=True)
     recover_before_the_retry(book)
     assert book.state.named("job")
@@ -86,12 +82,6 @@ def test_the_child_of_a_lost_parent_runs_where_the_parent_has_caught_up(fields, 
     book = unstarted_loss(**fields)
     book.end(start_waiting(book, number), success=success)
     assert child_runs(book) == ([[number]] if success else [])
-
-
-def test_before_protocol_10_a_parent_that_catches_up_on_another_machine_starts_no_child():
-    book = unstarted_loss(Change.MOVED_LOSSES - 1)
-    book.end(start_waiting(book, 3))
-    assert child_runs(book) == []
 
 
 def test_the_child_of_a_lost_parent_follows_a_retry_on_a_third_machine():

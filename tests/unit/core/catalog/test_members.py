@@ -14,7 +14,6 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import AWAITS_AGENT
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
-from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, NODE, TOKEN, member, second
 
@@ -130,12 +129,12 @@ def test_an_intent_ignores_machines_that_were_removed_from_the_cluster(book: Boo
     assert [tick for tick, _, _ in book.records] == [1]
 
 
-@pytest.mark.parametrize(("protocol", "reason"), [(FIRST, "agent down"), (PROTOCOL, AWAITS_AGENT)])
-def test_an_offline_machine_gets_its_own_record_of_a_run(protocol, reason):
+@pytest.mark.parametrize(("catch_up", "reason"), [("skip", "agent down"), ("all", AWAITS_AGENT)])
+def test_an_offline_machine_gets_its_own_record_of_a_run(catch_up, reason):
     """One of the machines selected for a run is offline. It gets a record with its name, and the run starts on the
     others (P2)."""
-    book = Book(members=2, protocol=protocol)
-    book.put(catch_up="all")
+    book = Book(members=2)
+    book.put(catch_up=catch_up)
     intent = replace(book.intent(1, targets=(1,)), down=(2,))
     assert [one.agent for one in book.apply(book.intents(intent)).opened] == ["agent1"]
     book.apply(book.intents(replace(book.intent(2, targets=()), down=(1, 2))))

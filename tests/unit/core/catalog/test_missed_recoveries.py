@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.notices import NotifyRule
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
@@ -16,8 +15,8 @@ from tests.unit.core.disk import second
 HOUR = 3600
 
 
-def cluster(protocol: int = PROTOCOL, **fields) -> Book:
-    book = Book(protocol=protocol)
+def cluster(**fields) -> Book:
+    book = Book()
     add(book)
     book.put(**fields)
     return book
@@ -44,13 +43,12 @@ def deliver(book: Book, now: int) -> list[str]:
     return [one.event for one in message.notices]
 
 
-@pytest.mark.parametrize(("protocol", "expected"), [(6, ["missed"]), (PROTOCOL, ["missed", "recovery"])])
-def test_the_first_success_after_a_missed_run_is_a_recovery(protocol: int, expected: list[str]) -> None:
-    book = cluster(protocol)
+def test_the_first_success_after_a_missed_run_is_a_recovery() -> None:
+    book = cluster()
     miss(book, 1)
     run(book, 2, 0)
     run(book, 3, 0)
-    assert events(book) == expected
+    assert events(book) == ["missed", "recovery"]
 
 
 @pytest.mark.parametrize(

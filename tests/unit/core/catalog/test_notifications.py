@@ -13,7 +13,6 @@ from meshcron.domain.results import UNINTENDED
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
@@ -28,18 +27,6 @@ def book() -> Book:
 def notifications(book: Book, name: str = "ops", to: str = "") -> list[tuple[str, str]]:
     """Return the pending notifications of a receiver as (event, agent)."""
     return [(one.event, one.agent) for one in waiting(book).get((name, to), [])]
-
-
-def test_a_cluster_below_protocol_3_stores_no_notifications() -> None:
-    """Such a cluster may contain older agents, which do not store notifications. All agents must compute the same
-    catalog from the log, so newer agents store none either."""
-    book = Book(protocol=2)
-    add(book, digest="07:00")
-    book.put()
-    before = set(book.disk.tables["meta"])
-    run(book, 1, 1)
-    assert set(book.disk.tables["meta"]) - before <= {"clock"}
-    assert waiting(book) == {}
 
 
 def test_a_job_is_reported_as_recovered_only_when_a_run_succeeds_on_all_its_machines(book: Book) -> None:
@@ -81,14 +68,12 @@ def test_a_run_that_succeeds_on_one_machine_and_fails_on_another_is_not_a_recove
         "it waited for lock nightly-db until it was too late to start",
     ],
 )
-@pytest.mark.parametrize("protocol", [3, PROTOCOL])
-def test_unintentionally_skipped_ticks_are_notified_as_missed(protocol: int, reason: str) -> None:
-    """Several missed ticks in a row are merged into one notice. Since protocol 4, only one a day counts if no
-    machine matches."""
+def test_unintentionally_skipped_ticks_are_notified_as_missed(reason: str) -> None:
+    """Several missed ticks in a row are merged into one notice. Only one a day counts if no machine matches."""
     assert reason_of(reason) in UNINTENDED
-    book = Book(protocol=protocol)
+    book = Book()
     book.apply(entries.Noop(second(3), second(3), 0))
-    count = 1 if protocol > 3 and reason in (NO_MATCH, NO_MEMBER) else 3
+    count = 1 if reason in (NO_MATCH, NO_MEMBER) else 3
     add(book)
     book.put()
     for tick in (1, 2, 3):

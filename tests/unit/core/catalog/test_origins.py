@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import State
 from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Origin
-from meshcron.formats.protocol import Change
 from tests.unit.core.book import Book
 from tests.unit.core.disk import Disk, member
 
@@ -20,7 +19,7 @@ def test_the_rows_of_protocol_11_are_loaded() -> None:
 
 
 def test_an_origin_is_stored_until_a_generation_begins_under_a_new_node_id() -> None:
-    book = Book(members=2, protocol=Change.ORIGINS)
+    book = Book(members=2)
     origin = Origin(member(1).node_id, 0, book.state.roster_index)
     book.apply(entries.Recovered(member(1), 0, 1))
     assert (book.state.origin, State.load(book.disk.load()).origin) == (origin, origin)

@@ -33,13 +33,6 @@ def test_an_extended_pause_does_not_end_at_its_original_end_time(book: Book) -> 
     assert not book.state.paused_parts
 
 
-def test_the_author_and_times_of_a_pause_are_not_stored_before_protocol_3(book: Book) -> None:
-    """Agents on protocol 2 do not store these details, and all agents must write the same rows."""
-    old = Book(protocol=2)
-    old.apply(entries.Pause(True, second(1)))
-    assert not old.state.paused_parts
-
-
 def test_the_catalog_remembers_a_pause_of_a_tag_for_an_hour_after_it_ends(book: Book) -> None:
     """The leader may handle a tick late. It must then still know whether the machines were paused when the tick was
     due."""

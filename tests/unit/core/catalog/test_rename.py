@@ -11,7 +11,6 @@ from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
@@ -60,9 +59,8 @@ def test_a_rename_keeps_the_history_and_the_open_and_pending_runs(book):
     assert (started.env["MESHCRON_PARENT"], book.state.revisions) == ("new", {})
 
 
-@pytest.mark.parametrize("protocol", [4, 9, PROTOCOL])
-def test_a_child_job_of_two_parents_still_starts_if_the_parent_that_finished_first_is_renamed(protocol):
-    book = Book(protocol=protocol)
+def test_a_child_job_of_two_parents_still_starts_if_the_parent_that_finished_first_is_renamed():
+    book = Book()
     book.put()
     book.put("other")
     book.put("child", parent_jobs=("job", "other"))

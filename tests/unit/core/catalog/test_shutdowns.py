@@ -9,7 +9,6 @@ from meshcron.core.catalog.state import policy
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED, SLEPT_TOO_LONG
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, waiting
 from tests.unit.core.disk import member, second
@@ -19,8 +18,8 @@ HOST = member(1).name
 REMEDY = "(if it runs until the shutdown: meshcron set job --overdue-after never)"
 
 
-def cluster(protocol=PROTOCOL, **job):
-    book = Book(members=2, protocol=protocol)
+def cluster(**job):
+    book = Book(members=2)
     book.put(**{"schedule": "@reboot", **job})
     return book
 
@@ -70,9 +69,9 @@ def test_a_restart_of_the_machine_kills_the_run_and_nothing_follows(kind, trigge
 
 
 @pytest.mark.parametrize(("kind", "status"), [("ended", "failed"), ("lost", "lost")])
-@pytest.mark.parametrize(("protocol", "schedule"), [(6, "@reboot"), (PROTOCOL, "@daily"), (PROTOCOL, "@manually")])
-def test_a_restart_is_a_failure_for_other_schedules_and_before_protocol_7(protocol, schedule, kind, status):
-    book = cluster(protocol, schedule=schedule)
+@pytest.mark.parametrize("schedule", ["@daily", "@manually"])
+def test_a_restart_is_a_failure_for_other_schedules(schedule, kind, status):
+    book = cluster(schedule=schedule)
     shut_down(book, start(book, 1, trigger="manual"), 5, kind)
     assert (results(book), problems(book)) == ([(status, MACHINE_RESTARTED)], [MACHINE_RESTARTED])
 
@@ -103,10 +102,11 @@ def test_a_run_that_exceeded_its_timeout_before_the_shutdown_has_failed():
     ],
 )
 def test_a_shutdown_clears_an_earlier_failure_only_if_the_machine_caused_it(kind, reason, stays):
-    """The failure is from before the upgrade. If it is cleared, it no longer counts for `pause_after` either."""
-    book = cluster(6, pause_after=2)
-    shut_down(book, start(book, 1), 5, kind, reason)
-    book.apply(entries.ProtocolVersion(PROTOCOL))
+    """The job had another schedule when it failed. A cleared failure no longer counts for `pause_after` either."""
+    book = cluster(schedule="@manually", pause_after=2)
+    shut_down(book, start(book, 1, trigger="manual"), 5, kind, reason)
+    book.put(schedule="@reboot", pause_after=2)
+    assert problems(book) == [reason]
     shut_down(book, start(book, 10), 15)
     assert problems(book) == ([reason] if stays else [])
     shut_down(book, start(book, 20), 25, reason="exit code 2")
@@ -114,9 +114,9 @@ def test_a_shutdown_clears_an_earlier_failure_only_if_the_machine_caused_it(kind
 
 
 def test_a_shutdown_does_not_clear_the_failure_of_another_machine():
-    book = cluster(6)
-    shut_down(book, start(book, 1, targets=(2,)), 5)
-    book.apply(entries.ProtocolVersion(PROTOCOL))
+    book = cluster(schedule="@manually")
+    shut_down(book, start(book, 1, trigger="manual", targets=(2,)), 5)
+    book.put(schedule="@reboot")
     shut_down(book, start(book, 10), 15)
     assert problems(book) == [MACHINE_RESTARTED]
 
@@ -154,15 +154,14 @@ def test_a_loss_that_turns_out_to_be_a_shutdown_starts_no_child_when_the_run_end
 
 
 @pytest.mark.parametrize(
-    ("protocol", "schedule", "before", "after"),
+    ("schedule", "before", "after"),
     [
-        (PROTOCOL, "@reboot", f"job on {HOST} {REMEDY}", ""),
-        (PROTOCOL, "@daily", f"job on {HOST}", f"job on {HOST}"),
-        (6, "@reboot", f"job on {HOST}", f"job on {HOST}"),
+        ("@reboot", f"job on {HOST} {REMEDY}", ""),
+        ("@daily", f"job on {HOST}", f"job on {HOST}"),
     ],
 )
-def test_a_pause_ignores_a_running_reboot_job_once_it_is_never_overdue(protocol, schedule, before, after):
-    book = cluster(protocol, schedule=schedule)
+def test_a_pause_ignores_a_running_reboot_job_once_it_is_never_overdue(schedule, before, after):
+    book = cluster(schedule=schedule)
     execution = start(book, 1, trigger="manual")
     assert book.state.used_by(HOST) == before
     book.put(schedule=schedule, overdue_after_us=INDEFINITE_US)

@@ -31,5 +31,5 @@ def test_the_summary_counts_each_run_with_a_warning_once_and_as_a_success():
     assert summary.text.splitlines()[1:4] == ["", "Succeeded with a warning:", "  job, 2 times: exit code 24"]
 
 
-def test_a_counter_without_a_warning_is_stored_as_in_earlier_protocols():
+def test_a_counter_without_a_warning_is_stored_without_the_fields_for_one():
     assert JobCount("ops", 1, "job", failed=2).encoded() == '["ops",1,"job",2,0,"",""]'

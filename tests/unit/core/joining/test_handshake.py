@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from meshcron.core import events
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.disk import TOKEN
 from tests.unit.core.lab import Lab
 
@@ -19,6 +20,7 @@ NEWCOMER = Profile(
     tags={},
     facts={},
     incarnation=1,
+    protocol=PROTOCOL,
 )
 
 LONG = "x" * 300_000

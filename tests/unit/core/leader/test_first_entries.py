@@ -13,7 +13,6 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.settings import Settings
 from meshcron.domain.model import Member
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.unit.core.disk import CLUSTER, TOKEN, Disk
 
 ON_ETCD = Settings(
@@ -45,12 +44,10 @@ def state_after(*log: entries.Entry) -> State:
 
 
 def test_the_leader_logs_which_ledger_it_uses_only_when_the_ledger_changes() -> None:
-    """A cluster starts on etcd, and later switches to the embedded log. Each change is recorded once. The record needs
-    protocol 4, because older agents cannot read it."""
+    """A cluster starts on etcd, and later switches to the embedded log. Each change is recorded once."""
     assert ledger_entries(EMBEDDED, State(), []) == []
     first = ledger_entries(ON_ETCD, State(), [])
-    assert first == [entries.ProtocolVersion(4), entries.LedgerSet("etcd")]
-    assert PROTOCOL_SCHEMA.needs(first[1]) == 4
+    assert first == [entries.LedgerSet("etcd")]
     assert ledger_entries(ON_ETCD, State(), first) == []
     state = state_after(*first, FORMED)
     assert (state.ledger, state.unused) == ("etcd", False)
@@ -83,4 +80,3 @@ def test_the_catalog_remembers_only_a_limited_number_of_expired_members() -> Non
         expiry = entries.MemberPut(replace(member, leaving=True), expired=True)
         log += [entries.MemberPut(member), expiry, entries.MemberRemove(number, 1)]
     assert state_after(*log).expired == tuple(map(str, range(3, EXPIRED_MAX + 3)))
-    assert PROTOCOL_SCHEMA.needs(log[-2]) == 4

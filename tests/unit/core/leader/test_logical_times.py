@@ -2,10 +2,12 @@
 
 import pytest
 
+from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.domain import commands
 from meshcron.domain.constants import MINUTE_US, SECOND_US
-from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME, SCHEDULED_AT, is_logical_time
+from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME, PARENT, SCHEDULED_AT, is_logical_time
 from tests.unit.core.desk import Desk, minutely
+from tests.unit.core.disk import second
 
 HAWAII = {"timezone": "Pacific/Honolulu"}
 
@@ -119,22 +121,13 @@ def test_a_standalone_job_and_its_child_get_the_logical_time():
     assert desk.texts() == desk.texts("child") == ["2027-01-14T22:00:10-10:00"]
 
 
-def test_a_chain_that_began_before_protocol_9_has_no_logical_time():
-    """The end of the parent would be a wrong one."""
-    desk = Desk(unasked=8)
-    desk.put("job", minutely(10), retries=1)
-    desk.put("child", "@manually", parent_jobs=("job",))
-    desk.advance_to(11)
-    desk.put("needs-protocol-9", "0 0 LW * *")
-    assert desk.agent.state.protocol == 9
-    desk.finish(code=1)
-    desk.succeed_until(75)
-
-    assert desk.texts() == [None, None, "2027-01-15T08:01:10+00:00"]
-    assert desk.texts("child") == [None, "2027-01-15T08:01:10+00:00"]
-    assert LOGICAL_DATE not in desk.processes("child")[0].env
-
-
 @pytest.mark.parametrize("text", ["", "2027-01-15", "2027-01-15T08:00:00", "20270115T080000Z", "x" * 5000])
 def test_the_leader_accepts_only_a_well_formed_time_from_a_machine(text):
     assert not is_logical_time(text)
+
+
+def test_a_child_whose_parent_had_no_logical_time_gets_none():
+    """Old data can have such a parent. The end of its run would be a wrong time."""
+    desk = Desk()
+    desk.put("child", "@manually")
+    assert with_logical_time(desk.agent.state.named("child"), second(10), {PARENT: "job"}) == {PARENT: "job"}

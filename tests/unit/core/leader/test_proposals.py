@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
@@ -89,35 +88,28 @@ def test_the_leader_rejects_a_job_with_an_invalid_schedule(lab: Lab) -> None:
 
 
 def test_the_crontab_days_field_is_stored_only_if_it_affects_the_schedule() -> None:
-    """The field `crontab_days` selects cron's rule for combining the day of the month and the weekday. Storing it
-    raises the protocol version, so it is dropped where it makes no difference."""
-    lab = Lab(unasked=1).start()
+    """The field `crontab_days` selects cron's rule for combining the day of the month and the weekday. It is
+    dropped where it makes no difference."""
+    lab = Lab().start()
     assert isinstance(put(lab, "plain", schedule="0 3 * * *", crontab_days=True), commands.JobResponse)
     assert not lab.view("plain").job.crontab_days
-    assert lab.agent.state.protocol == 1
     assert isinstance(put(lab, "sunday", schedule="0 0 1-7 * */7", crontab_days=True), commands.JobResponse)
     assert lab.view("sunday").job.crontab_days
-    assert lab.agent.state.protocol == 2
 
 
-def test_a_job_with_parameters_raises_the_protocol_version() -> None:
-    """Protocol 2 introduced the job field `parameters`, which lists the variables that an operator may set for a run.
-    Even an empty list needs that protocol, because it forbids all variables."""
-    lab = Lab(unasked=1).start()
+def test_an_empty_list_of_parameters_is_stored() -> None:
+    """The field lists the variables that an operator may set for a run. An empty list forbids all of them."""
+    lab = Lab().start()
     put(lab, "a")
-    assert lab.agent.state.protocol == 1
     put(lab, "a", parameters=())
-    assert (lab.view("a").job.parameters, lab.agent.state.protocol) == ((), 2)
+    assert lab.view("a").job.parameters == ()
 
 
 def test_a_child_job_gets_the_name_and_status_of_its_parent_in_environment_variables() -> None:
     """The child's run gets `MESHCRON_PARENT` and `MESHCRON_PARENT_STATUS`, even if it had to wait in a queue first."""
-    lab = Lab(unasked=1).start()
+    lab = Lab().start()
     put(lab)
-    assert lab.agent.state.protocol == 1
-    # Creating a child job raises the cluster to protocol 3.
     put(lab, "child", parent_jobs=("job",), concurrency="queue")
-    assert lab.agent.state.protocol == 3
     lab.run("child")
     lab.run("job")
     lab.end_all()
@@ -457,12 +449,3 @@ def test_a_run_request_for_a_deleted_job_does_not_start_a_new_job_with_the_same_
     lab.ask(commands.DeleteJob("job"))
     put(lab)
     assert isinstance(lab.ask(commands.RunJob("job", uid=uid)), UnknownJob)
-
-
-def test_a_cluster_with_an_older_member_is_paused_without_the_name_of_the_user(lab: Lab) -> None:
-    """The name needs protocol 3. Only a pause with an end or a tag is refused."""
-    lab.hear(Admit(replace(profile("older", "b" * 32), protocol=2)))
-    assert isinstance(lab.ask(commands.SetPaused(True, by="anna", until_wall_us=second(60))), Conflict)
-    assert not lab.agent.state.paused
-    assert not isinstance(lab.ask(commands.SetPaused(True, by="anna")), MeshcronError)
-    assert (lab.agent.state.paused, lab.agent.state.protocol) == (True, 1)

@@ -13,7 +13,6 @@ from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.model import Usage
 from meshcron.formats.entries import Results
 from meshcron.formats.messages import Result, ResultItem
-from meshcron.formats.protocol import PROTOCOL, Change
 from tests.unit.core.disk import NODE, ending
 from tests.unit.core.lab import Lab
 
@@ -48,10 +47,10 @@ def test_only_the_leader_or_the_executing_agent_may_report_the_result_of_an_exec
 def test_the_leader_truncates_a_reported_result_only_if_it_is_too_large() -> None:
     """If the output is too long, its end is kept. If the failure reason is too long, its beginning is kept."""
     honest = ResultItem(execution_id="x", kind="failed", reason="no such user: bob", ending=ending())
-    assert bounded(honest, PROTOCOL) is honest
+    assert bounded(honest) is honest
     tail = "a" * OUTPUT_TAIL_BYTES + "end"
     long = replace(honest, reason="why " * 1000, ending=replace(ending(), output_tail=tail))
-    cut = bounded(long, PROTOCOL)
+    cut = bounded(long)
     assert cut.ending is not None
     assert cut.ending.output_tail == tail[3:]
     assert cut.reason == long.reason[:REASON_CHARS_MAX]
@@ -73,17 +72,10 @@ def test_the_leader_writes_all_results_from_one_agent_in_a_single_log_entry(lab:
 
 
 @pytest.mark.parametrize(
-    ("usage", "protocol", "is_kept"),
-    [(Usage(5, 6), 7, True), (Usage(5, 6), 6, False), (Usage(-1), 7, False), (Usage(5, 2**63), 7, False)],
+    ("usage", "is_kept"),
+    [(Usage(5, 6), True), (Usage(-1), False), (Usage(5, 2**63), False)],
 )
-def test_the_leader_keeps_plausible_usage_from_protocol_7_on(usage: Usage, protocol: int, is_kept: bool) -> None:
+def test_the_leader_keeps_only_plausible_usage(usage: Usage, is_kept: bool) -> None:
     plain = ResultItem(execution_id="x", kind="ended", ending=ending())
     measured = replace(plain, ending=replace(ending(), usage=usage))
-    assert bounded(measured, protocol) == (measured if is_kept else plain)
-
-
-@pytest.mark.parametrize(("protocol", "is_kept"), [(Change.WARNINGS, True), (Change.WARNINGS - 1, False)])
-def test_the_leader_drops_a_warning_that_the_protocol_cannot_store(protocol: int, is_kept: bool) -> None:
-    plain = ResultItem(execution_id="x", kind="ended", success=True, ending=ending())
-    warned = replace(plain, has_warning=True)
-    assert bounded(warned, protocol) == (warned if is_kept else plain)
+    assert bounded(measured) == (measured if is_kept else plain)

@@ -11,7 +11,6 @@ from meshcron.domain.commands import DeleteJob, PutJob, PutResource, RunJob, Set
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.model import Resource
 from meshcron.domain.reasons import WAS_SUSPENDED
-from meshcron.formats.protocol import UNASKED, Change
 from meshcron.runtime.crash_causes import explain_crash
 from tests.faults.injection import CAUSE, MARKED, failing
 from tests.unit.core.lab import Lab, second
@@ -228,18 +227,6 @@ def test_an_error_in_a_request_fails_only_that_request(lab):
         assert isinstance(lab.ask(RunJob(MARKED)), RuntimeError)
         run_until(lab, 12)
     assert (lab.records(MARKED), suspension(lab)) == ([(10, "success", "")], None)
-
-
-def test_a_cluster_with_an_older_agent_reports_the_job_as_overdue_until_it_can_store_the_cause():
-    lab = started(unasked=Change.SUSPENSIONS - 1)
-    lab.put(MARKED, EVERY_10_S)
-    with failing(SCHEDULE):
-        run_until(lab, 15)
-        assert (suspension(lab), notices(lab)) == (None, [("missed", MARKED, "overdue")])
-        lab.schema = replace(lab.schema, unasked=UNASKED)
-        lab.crash()
-        lab.advance(700)
-    assert (suspension(lab), notices(lab)[1:]) == (("suspended", "one", CAUSE), [ALERT])
 
 
 # Crashes

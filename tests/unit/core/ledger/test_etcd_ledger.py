@@ -22,6 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.etcd_values import MOVED, RECOVERING, RESTORED, Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.ledger_messages import Append, Appended, Fence, TakeOver
 from meshcron.formats.messages import Heartbeat, Profile
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import LogPosition, LogRow
 from meshcron.runtime.peers.snapshots import catalog_of
 
@@ -80,7 +81,7 @@ class Node:
         self.do(self.ledger.start)
 
     def protocol(self) -> int:
-        return 4
+        return PROTOCOL
 
     def priority_of(self, node_id: str) -> int:
         return 100

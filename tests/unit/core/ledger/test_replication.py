@@ -25,7 +25,7 @@ from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver, VoteReply
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.formats.protocol import PROTOCOL, PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow, LogPosition, LogRow, MemberRow, MetaRow
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
@@ -255,7 +255,7 @@ def formed_disk(applied: int) -> Disk:
         crc = chain(crc, index, 1, body)
         disk.log[index] = LogRow(index, 1, crc, body)
     clock = f"{START_WALL_US} {START_WALL_US} 0 0"
-    meta = {"applied": f"{applied} 1 {crc}", "cluster": CLUSTER, "clock": clock}
+    meta = {"applied": f"{applied} 1 {crc}", "cluster": CLUSTER, "clock": clock, "protocol": str(PROTOCOL)}
     disk.write([BallotRow(1, NODE), MemberRow(Lab().start().agent.state.members[1])])
     disk.write([MetaRow(key, value) for key, value in meta.items()])
     return disk
@@ -411,8 +411,7 @@ def test_the_leader_sends_append_messages_less_often_once_a_follower_confirms_it
         for append in sent(leader, at_us):
             times_us.append(at_us)
             response = ack(ok=True, match=5, sent_us=at_us, last=5)
-            # The short interval stays if the follower does not respond, or runs the first release, which confirms
-            # nothing.
+            # The short interval stays if the follower does not respond, or confirms no timeout.
             response = replace(response, election_timeout_us=append.election_timeout_us if confirms else 0)
             if responds or at_us < 5 * SECOND_US:
                 leader.on_append_response("b", response, Turn(Instant(at_us + 1000, 0)))
@@ -490,7 +489,7 @@ def commit_while_silent(leader: Replication, entries_per_second: int, seconds: i
 def test_a_silent_follower_gets_one_window_of_entries_and_then_only_probes(
     voters: str, entries_per_second: int
 ) -> None:
-    """libzmq can abort a stopped agent whose receive queue is full. In 0.8.0 it holds 128 messages. Half of that must
+    """libzmq can abort a stopped agent whose receive queue is full. It may hold only 128 messages. Half of that must
     suffice until the connection times out, which takes up to 8.5 s in a large cluster."""
     leader, _ = leading_voter()
     leader._raft.rosters = [(0, frozenset(voters))]

@@ -55,9 +55,8 @@ def test_the_addresses_of_a_restarted_agent_replace_those_from_before_the_restar
     assert (found.endpoint, found.addresses, found.incarnation) == (moved, ("192.0.2.9",), 4)
 
 
-def test_an_address_reported_by_an_old_agent_is_used_only_if_no_other_is_known() -> None:
-    """An agent of the first release reports a member's address without its start number, so the address may be
-    outdated."""
+def test_an_address_of_an_unknown_incarnation_is_used_only_if_no_other_is_known() -> None:
+    """A member reports another's address without its start number, so the address may be outdated."""
     places = Places()
     places.take(reported(incarnation=0))
     assert hosts(places) == ("192.0.2.1",)

@@ -41,7 +41,7 @@ def beat(pause_us: int) -> Heartbeat:
 @pytest.mark.parametrize(
     ("pause_ms", "heard_for_ms"),
     [(0, 1000), (250, 1000), (1000, 1750), (3_600_000, 1750), (-5, 1000)],
-    ids=["first release", "four a second", "one a second", "too long", "nonsense"],
+    ids=["none", "four a second", "one a second", "too long", "nonsense"],
 )
 def test_a_member_counts_as_alive_until_its_heartbeat_is_750_ms_overdue(pause_ms: int, heard_for_ms: int) -> None:
     """Each member announces when it will send its next heartbeat, and may be 750 ms later than that. If it announces

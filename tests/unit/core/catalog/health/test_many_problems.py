@@ -9,7 +9,6 @@ from meshcron.core.catalog.health.outcomes import PROBLEMS_MAX
 from meshcron.core.leader.reports import REASON_CHARS_MAX
 from meshcron.domain.constants import DAY_US
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.net.codec import MESSAGE_BYTES_MAX
 from meshcron.service.health.status import Statuses
 from tests.unit.core.catalog.notifying import add, waiting
@@ -20,8 +19,8 @@ COUNTED = {"role": "pc:100"}
 EVERY_PC = pytest.mark.parametrize("tags", [{}, COUNTED], ids=["all", "count"])
 
 
-def room(protocol=PROTOCOL, machines=ROOM, **fields):
-    book = classroom(protocol, machines)
+def room(machines=ROOM, **fields):
+    book = classroom(machines)
     add(book)
     book.put(**fields)
     return book
@@ -88,14 +87,6 @@ def test_the_missed_runs_that_a_job_tolerates_do_not_hide_its_failure(tags):
     for one in others:
         book.end(one, "skipped", at=150, reason=AGENT_WAS_AWAY)
     assert status(book) == (True, [failing.agent])
-
-
-def test_a_record_keeps_only_20_problems_while_older_agents_compute_it_too():
-    book = room(Change.MORE_PROBLEMS - 1, tags=COUNTED)
-    run = launch_everywhere(book, 1)
-    for one in run:
-        book.end(one, success=False, at=2)
-    assert status(book) == (True, machines(run[10:]))
 
 
 def test_the_largest_record_fits_into_a_message_of_a_snapshot():

@@ -28,14 +28,12 @@ def records(lab):
 def test_only_requests_that_change_something_are_audited():
     """Saving an unchanged job, repeating a request, and a rejected deletion all change nothing. None of them adds an
     audit record."""
-    lab = Lab(unasked=1).start()
+    lab = Lab().start()
     put(lab)
     put(lab)
     for _ in range(2):
         run_id = lab.ask(commands.RunJob("job", env={"PASSWORD": "sesame"}, actor=ACTOR), key="once").run_id
     lab.ask(commands.StopRun(run_id, actor=ACTOR))
-    # Auditing also works on protocol 1.
-    assert lab.agent.state.protocol == 1
     put(lab, "child", parent_jobs=("job",))
     assert isinstance(lab.ask(commands.DeleteJob("job", actor=ACTOR)), Conflict)
     assert [(one.note.action, one.note.name, one.note.detail) for one in records(lab)] == [
@@ -111,16 +109,6 @@ def test_ephemeral_jobs_do_not_displace_edits_also_after_a_restart(monkeypatch, 
     assert actions(lab) == ["create job", "change job", "change job", *latest]
 
 
-def test_before_protocol_9_the_records_of_ephemeral_jobs_count_as_edits(monkeypatch):
-    monkeypatch.setattr(audit_log, "RECORDS_MAX", 3)
-    lab = Lab(unasked=8).start()
-    put(lab)
-    for name in "abc":
-        put(lab, name, ephemeral=True)
-    assert actions(lab) == ["create a", "create b", "create c"]
-    assert not any("is_ephemeral" in text for text in lab.disk.load().meta.values())
-
-
 def test_edits_do_not_displace_newer_runs_that_fill_at_most_half_of_the_log(monkeypatch):
     monkeypatch.setattr(audit_log, "RECORDS_MAX", 4)
     lab = Lab().start()
@@ -159,13 +147,11 @@ def test_the_audit_record_of_a_small_edit_keeps_the_old_and_new_values_even_for_
 
 
 def test_an_audit_record_names_the_revision_that_the_edit_replaced():
-    """The audit record of an edit contains the revision number that the job had before the edit. Clusters older than
-    protocol 4 do not record it."""
-    lab = Lab(unasked=1).start()
+    """The audit record of an edit contains the revision number that the job had before the edit."""
+    lab = Lab().start()
     put(lab)
-    put(lab, command="before protocol 4")
     # Saving "b" again creates a revision without an audit record. The next record names that revision.
     revisions = [put(lab, command=command, umask="022").view.revision for command in "abbc"]
-    _, old, _, second, last = records(lab)
-    assert old.replaced == 0
+    created, _, second, last = records(lab)
+    assert created.replaced == 0
     assert [(one.replaced, one.index) for one in (second, last)] == [tuple(revisions[:2]), tuple(revisions[2:])]

@@ -3,7 +3,6 @@
 import pytest
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.formats.protocol import UNASKED, Change
 from tests.unit.core.desk import Desk
 
 
@@ -36,10 +35,9 @@ def test_the_deadline_for_its_conditions_begins_when_it_leaves_the_queue():
     assert (len(desk.agent.state.waiting), len(desk.processes()), desk.events()) == (0, 1, ["missed"])
 
 
-@pytest.mark.parametrize(("protocol", "processes"), [(Change.QUEUED_MANUAL_RUNS - 1, 1), (UNASKED, 2)])
-def test_the_time_in_the_queue_counts_on_an_older_protocol(protocol, processes):
-    desk = Desk(unasked=protocol)
+def test_the_time_in_the_queue_does_not_count_for_a_job_that_wakes_its_machine():
+    desk = Desk()
     queued_for_40_seconds(desk, wake=True)
     desk.finish()
     desk.advance(2)
-    assert (desk.agent.state.protocol, len(desk.processes())) == (protocol, processes)
+    assert len(desk.processes()) == 2

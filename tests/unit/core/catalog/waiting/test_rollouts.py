@@ -5,14 +5,13 @@ from __future__ import annotations
 import pytest
 
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member, second
 
 
-def rollout(protocol=PROTOCOL, **job):
+def rollout(**job):
     """Launch a run on three machines with `max_parallel=1`, and start it on the first."""
-    book = Book(members=3, protocol=protocol)
+    book = Book(members=3)
     book.put(max_parallel=1, **job)
     book.launch(1, targets=(1, 2, 3))
     take_turn(book, 1)
@@ -36,13 +35,15 @@ def test_a_rollout_does_not_start_more_machines_than_max_parallel():
 
 
 @pytest.mark.parametrize("keep_going", [False, True])
-@pytest.mark.parametrize(("protocol", "child"), [(4, []), (PROTOCOL, ["skipped"])])
-def test_a_rollout_that_is_interrupted_by_a_cluster_recovery_does_not_start_its_child_job(keep_going, protocol, child):
-    book = rollout(protocol, keep_going=keep_going)
+def test_a_rollout_that_is_interrupted_by_a_cluster_recovery_does_not_start_its_child_job(keep_going):
+    book = rollout(keep_going=keep_going)
     book.put("next", schedule="@manually", parent_jobs=("job",))
     book.end(running(book))
     book.apply(entries.Recovered(member(1), second(9), 1))
-    assert (sorted(status for _, status, _ in book.records), book.pending) == (["lost", "lost", *child, "success"], {})
+    assert (sorted(status for _, status, _ in book.records), book.pending) == (
+        ["lost", "lost", "skipped", "success"],
+        {},
+    )
 
 
 def test_a_run_is_lost_if_the_cluster_is_recovered_during_its_only_if_check():

@@ -10,16 +10,15 @@ from meshcron.domain.model import AWAITS_AGENT, Trigger, execution_id
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.formats.pending import WaitingRun
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 
 LATER = "agent down: a later run makes up for it"
 
 
-def opened(protocol: int = PROTOCOL, **fields: object) -> Book:
+def opened(**fields: object) -> Book:
     """Return a cluster with two members and one job, whose cursor is at second 0."""
-    book = Book(members=2, protocol=protocol)
+    book = Book(members=2)
     book.put(**{"start_deadline_us": 60 * SECOND_US, **fields})
     return book
 
@@ -33,11 +32,10 @@ def waiting(book: Book) -> list[WaitingRun]:
     return [row for row in book.waiting if row.kind == "away"]
 
 
-@pytest.mark.parametrize(("protocol", "catch_up"), [(2, "latest"), (PROTOCOL, "skip")])
-def test_a_run_for_an_offline_machine_is_skipped_if_catching_up_is_disabled(protocol: int, catch_up: str) -> None:
-    """A run does not wait for an offline machine if its job has `catch_up: skip`, or if the cluster uses a protocol
-    older than 3. It is skipped with the reason `agent down`."""
-    book = opened(protocol, catch_up=catch_up)
+def test_a_run_for_an_offline_machine_is_skipped_if_catching_up_is_disabled() -> None:
+    """A run does not wait for an offline machine if its job has `catch_up: skip`. It is skipped with
+    the reason `agent down`."""
+    book = opened(catch_up="skip")
     miss(book, 1)
     assert waiting(book) == []
     assert sorted(book.records) == [(1, "armed", ""), (1, "skipped", "agent down")]
@@ -119,7 +117,7 @@ def test_a_job_that_catches_up_all_missed_runs_keeps_only_a_limited_number_waiti
 def test_the_number_of_manual_runs_that_wait_for_one_machine_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A manual run replaces no earlier one, so the run beyond the limit is skipped."""
     monkeypatch.setattr(store, "TICKS_MAX", 2)
-    book = opened(PROTOCOL, concurrency="allow", only_if="true")
+    book = opened(concurrency="allow", only_if="true")
     for tick in (1, 2, 3):
         book.launch(tick, trigger="manual", moves=False, run_id=f"{book.uid()}-m{tick}")
     assert sorted(row.scheduled_wall_us for row in waiting(book)) == [second(1), second(2)]

@@ -20,7 +20,6 @@ from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import BOOT_US, member, second
 
@@ -30,8 +29,8 @@ DEADLINE_US = 600 * SECOND_US
 class Leader:
     """A leader that takes over at second 100. The tick of second 1 waits for the second of three members."""
 
-    def __init__(self, protocol: int = PROTOCOL, **job: Any) -> None:
-        self.book = Book(members=3, protocol=protocol)
+    def __init__(self, **job: Any) -> None:
+        self.book = Book(members=3)
         self.book.put(**{"tags": {"role": "web"}, "start_deadline_us": DEADLINE_US, **job})
         self.book.launch(1, targets=(), down=(2,))
         clock = ClusterClock()
@@ -158,22 +157,20 @@ def test_a_run_that_waits_for_an_offline_machine_stays_there_if_its_job_runs_on_
     assert leader.decide(110, 2) == []
 
 
-@pytest.mark.parametrize(("protocol", "waits"), [(3, []), (PROTOCOL, ["waiting for the previous run"])])
-def test_a_missed_run_is_not_caught_up_during_another_run_if_the_job_forbids_overlap(protocol, waits):
-    leader = Leader(protocol, concurrency="forbid")
+def test_a_missed_run_is_not_caught_up_during_another_run_if_the_job_forbids_overlap():
+    leader = Leader(concurrency="forbid")
     leader.apply(leader.book.intents(leader.book.intent(2, targets=(1,))))
-    assert leader.explain(100) == waits
+    assert leader.explain(100) == ["waiting for the previous run"]
     (running,) = leader.book.state.open.values()
     leader.apply(leader.book.result(running))
     assert leader.decide(101) == [((2,), "")]
 
 
-@pytest.mark.parametrize(("protocol", "waits"), [(3, []), (PROTOCOL, ["waiting for lock db"])])
-def test_a_catch_up_run_waits_for_a_lock_that_another_job_holds(protocol, waits):
-    leader = Leader(protocol, lock="db")
+def test_a_catch_up_run_waits_for_a_lock_that_another_job_holds():
+    leader = Leader(lock="db")
     leader.book.put("dump", lock="db")
     leader.apply(leader.book.intents(leader.book.intent(1, "dump", targets=(1,))))
-    assert leader.explain(100) == waits
+    assert leader.explain(100) == ["waiting for lock db"]
     (running,) = leader.book.state.open.values()
     leader.apply(leader.book.result(running))
     assert leader.decide(101) == [((2,), "")]
@@ -204,14 +201,13 @@ def test_the_queue_of_waiting_runs_stays_small_while_a_machine_is_offline(monkey
     assert len(leader.waiting_runs._reviews) <= 2 + 10 + 1
 
 
-@pytest.mark.parametrize(("protocol", "is_deleted"), [(3, True), (PROTOCOL, False)])
-def test_the_waiting_run_of_a_deleted_job_is_ignored(protocol, is_deleted):
+def test_an_ephemeral_job_stays_for_its_waiting_run():
     """A job with `ephemeral` is deleted when it succeeds. Here it succeeds on one machine, just as its run on another
-    machine begins to wait. The leader must not start that waiting run. Since protocol 5, the job stays for it."""
-    leader = Leader(protocol, ephemeral=True, catch_up="all")
+    machine begins to wait."""
+    leader = Leader(ephemeral=True, catch_up="all")
     leader.book.launch(2, targets=(1, 2))
     one, two = leader.book.state.open.values()
     never = leader.book.result(two, "skipped", reason=AGENT_WAS_AWAY)
     leader.apply(entries.Results(second(50), (*never.items, *leader.book.result(one).items)))
-    assert (leader.book.state.jobs == {}) == is_deleted
-    assert (leader.decide(100) == []) == is_deleted
+    assert leader.book.state.jobs
+    assert leader.decide(100)

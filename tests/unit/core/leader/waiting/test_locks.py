@@ -220,15 +220,6 @@ def test_waiting_for_a_lock_causes_no_busy_loop(lab: Lab) -> None:
     assert lab.wakes - wakes < 250
 
 
-def test_adding_a_job_with_a_lock_raises_the_protocol_version_of_the_cluster() -> None:
-    """An older agent would ignore the lock, and let the runs overlap."""
-    lab = Lab(unasked=1).start()
-    lab.put("plain")
-    assert lab.agent.state.protocol == 1
-    lab.put("locked", lock="db")
-    assert lab.agent.state.protocol == 3
-
-
 @pytest.mark.parametrize(("role", "result"), [("web", ("running", "")), ("db", ("skipped", NO_MATCH))])
 def test_a_waiting_reboot_run_is_skipped_if_its_job_is_moved_to_other_machines(role: str, result: object) -> None:
     lab = Lab().start()
