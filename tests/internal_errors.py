@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 INTERNAL_ERROR = "internal error in meshcron"
-"""How the log line begins. It is not imported, because this module is also used with the code of older releases."""
+"""How the log line begins. It is not imported, because this module is also used with the code of the last release."""
 
 UNEXPECTED = {INTERNAL_ERROR: "expects_internal_error", "the only voter, was rolled back": "expects_rollback"}
 """The texts that fail a test, each with the marker that allows it."""

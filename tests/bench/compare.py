@@ -319,10 +319,7 @@ def streams(builds: Builds) -> Iterator[Row]:
 
 
 def overviews(builds: Builds) -> Iterator[Row]:
-    """Compare a repeated Overview with both sources of a job's status: the history, and the health records.
-
-    Jobs that were written to the disk leave the cluster at its first protocol, which has no health records.
-    """
+    """Compare a repeated Overview of jobs with a stored history, and of jobs that have run, some of which then fail."""
     with builds.running("page") as clusters:
         directories = [one.leader_agent.directory for one in clusters]
     with ThreadPoolExecutor(len(directories)) as threads:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections import Counter
 from contextlib import closing
 from pathlib import Path
 
@@ -18,7 +17,6 @@ from tests.netns import traced_fallback
 from tests.netns.everywhere import RUNS_MAX, Everywhere
 from tests.netns.firewalls import add_behind_nat, add_closed, dropped_syns, open_ports
 from tests.netns.machines import NO_CLUSTER, Lan, formed
-from tests.released.releases import R_AF91F863
 
 pytestmark = [pytest.mark.netns, pytest.mark.usefixtures("networks_work")]
 
@@ -211,48 +209,6 @@ def test_a_removed_closed_machine_gets_no_job_and_no_run(tmp_path):
         stored = b"".join(one.read_bytes() for one in closed.directory.rglob("*") if one.is_file())
         assert b"earlier-job" in stored
         assert b"later-job" not in stored
-
-
-@pytest.mark.named
-@pytest.mark.parametrize("order", [("closed", "a", "b", "c"), ("a", "b", "c", "closed")], ids="-".join)
-def test_48_no_tick_runs_twice_in_a_rolling_upgrade_with_a_closed_machine(tmp_path, order):
-    """One job runs on all machines, and one on any single machine. In 0.6.0, the closed machine gets no runs."""
-    with closing(Lan("upgrade", tmp_path, 0, "meshcron")) as lan:
-        lan.start()
-        build = R_AF91F863.unpack_sources(tmp_path / "release")
-        for number, name in enumerate("abc", 1):
-            machine = lan.add(name, f"10.77.0.{number}", lan.key)
-            machine.build = build
-            machine.launch("--tag", "role=web")
-        lan.wait_until_whole(voters=3, seconds=60)
-        leader = lan.leader()
-        closed = add_closed(lan, "closed", "10.77.0.9")
-        closed.build = build
-        closed.launch("--tag", "role=web")
-        wait_for(lambda: "closed" in members(leader), "the admission")
-
-        file = tmp_path / "starts"
-        job = {"schedule": "* * * * * *", "command": COMMAND.format(file=file), "concurrency": "allow"}
-        assert leader.ask("POST", "/v1/jobs", job | {"name": "all"}).status == 201
-        assert leader.ask("POST", "/v1/jobs", job | {"name": "one", "tags": {"role": "web:1"}}).status == 201
-        time.sleep(2 * TICKS)
-        assert {one.agent for one in read_starts(file)} == set("abc")
-
-        for machine in sorted(lan.machines, key=lambda one: order.index(one.name)):
-            machine.stop()
-            machine.build = {}
-            machine.launch("--tag", "role=web")
-            machine.wait()
-            time.sleep(2 * TICKS)
-        wait_until_heard(lan)
-        ticks = begin_ticks(lan, tmp_path)
-        pass_ticks(ticks)
-        ticks.check()
-
-        starts = read_starts(file)
-        assert {one.job for one in starts if one.agent == "closed"} == {"all", "one"}
-        counts = Counter((one.job, one.tick_us, one.agent if one.job == "all" else "") for one in starts)
-        assert [tick for tick, count in counts.items() if count > 1] == []
 
 
 @pytest.mark.named

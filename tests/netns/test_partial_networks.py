@@ -9,10 +9,8 @@ import pytest
 from tests.checker import horizon_seconds
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.everywhere import Everywhere
-from tests.netns.firewalls import add_closed
 from tests.netns.machines import formed
 from tests.netns.network import both_ways
-from tests.released.releases import R_AF91F863
 
 pytestmark = [pytest.mark.netns, pytest.mark.usefixtures("networks_work")]
 
@@ -60,18 +58,3 @@ def test_11_both_branches_run_jobs_again_after_a_restart_of_the_hub(tmp_path, st
         ticks.back(*lan.machines)
         assert lan.leader() == hub
         ticks.check()
-
-
-def test_a_closed_worker_of_version_0_6_stays_offline_and_gets_a_record(tmp_path):
-    """That version has no fallback. It keeps sending its address to the leader, which must not count as a heartbeat."""
-    with formed("closed", tmp_path, 1, AGENT) as lan:
-        leader = lan.leader()
-        worker = add_closed(lan, "w", "10.77.0.9")
-        worker.module = "meshcron"
-        worker.build = R_AF91F863.unpack_sources(tmp_path / "release")
-        worker.launch("--voter", "never")
-        wait_for(lambda: "machine is offline" in leader.log, "the failure", 60)
-        (shown,) = (one for one in leader.ask("GET", "/v1/members").json if one["Name"] == "w")
-        assert (shown["statusText"], shown["version"]) == ("failed", "")  # the version comes with a heartbeat
-        assert leader.ask("POST", "/v1/jobs", JOB).status == 201
-        assert results(leader) == {"a": "success", "w": "skipped"}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests.checker import COMMAND, SECOND_US, Job, checked, now_us, read_starts
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.everywhere import RUNS_MAX, Everywhere
@@ -93,7 +93,7 @@ def test_48_each_tick_and_each_round_runs_once_in_a_rolling_upgrade(lan: Lan, tm
         lan.wait_until_whole(voters=3, seconds=90)
         everywhere.back(machine)
         pass_round(file)
-    wait_for(lambda: all(one.mesh()["protocol"] == UNASKED for one in lan.machines), "the new protocol", 60)
+    wait_for(lambda: all(one.mesh()["protocol"] == PROTOCOL for one in lan.machines), "the new protocol", 60)
     pass_round(file)
 
     assert [line for line in everywhere.check().found.excused if "recorded as skipped" not in line] == []

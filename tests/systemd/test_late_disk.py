@@ -6,7 +6,6 @@ import time
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import R_4B78B09E
 from tests.systemd import layers
 from tests.systemd.clusters import INSTALL
 
@@ -36,16 +35,13 @@ def mount_late(machine, booted):
     wait_for(lambda: not machine.attempt("test -s /var/tmp/ticks").returncode, "the job runs again", 60)
 
 
-def test_a_service_upgraded_from_0_2_0_waits_for_its_data_volume_at_boot(machines, tmp_path):
-    """Version 0.2.0, which records no volume, installed the service, and only the program is upgraded. The volume with
-    the data directory is then mounted late at boot, and the agent waits for it."""
-    R_4B78B09E.unpack_sources(tmp_path / "released")
-    released = layers.package(tmp_path / "released-package", tmp_path / "released")
-    machine = machines.add(released, layers.dependencies())
+def test_a_service_waits_for_its_data_volume_at_boot(machines):
+    """The volume with the data directory is mounted late at boot. At first, the service has no record of it."""
+    machine = machines.add_with_package()
     machine.run(f"{MOUNT} && echo '/var/disk /mnt/data none bind,noauto' >>/etc/fstab && {CONFIGURE} && {INSTALL}")
     machine.run(ADD_JOB)
     cluster = machine.json("meshcron status --json")["mesh"]["cluster"]
-    machine.run(f"rm -r /{layers.SITE_PACKAGES}/meshcron && cp -rL /src/meshcron /{layers.SITE_PACKAGES}/")
+    machine.run("rm /etc/meshcron/volumes.json")
 
     # The agent learns of the volume first from fstab, and then from its own `volumes.json`. Deleting that file lets it
     # start without the volume.

@@ -9,7 +9,7 @@ import pytest
 
 from tests import checker
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import LAST_RELEASE, R_8034C91
+from tests.released.releases import LAST_RELEASE
 from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -30,25 +30,9 @@ UPGRADE = "/src/scripts/upgrade-rolling"
 PID = "systemctl show --value -p MainPID meshcron"
 EXECUTIONS = "/src/scripts/api GET '/v1/executions/{}?_start=0&_end=5000'"
 
-NEW_COMMANDS = (
-    "set base --needs m1",
-    "set base --only-if true",
-    "set base --wake",
-    "exec --all --max-parallel 1 --reboots -- reboot",
-    "monitor add router @daily",
-    "token add hook --job base",
-    "rename base other",
-)
-"""Commands that need protocol 4. tests/released/test_new_options.py has all of them."""
-
 ARMED_US = 4 * checker.SECOND_US
 """Ticks that are due this long after a restart still count as affected by it, because the leader decides a tick up to
 `horizon` (3 s) ahead."""
-
-
-def released_layer(root, release):
-    release.unpack_sources(root / "released")
-    return root
 
 
 def allow_ssh(cluster):
@@ -69,15 +53,10 @@ def voters(machine):
 
 
 @pytest.fixture
-def release():
-    return LAST_RELEASE
-
-
-@pytest.fixture
-def cluster(machines, release, tmp_path):
-    """Three voters of a release, installed with pip."""
-    layer = released_layer(tmp_path / "layer", release)
-    cluster = [machines.add(layer) for _ in HOSTS]
+def cluster(machines, tmp_path):
+    """Three voters of the last release, installed with pip."""
+    LAST_RELEASE.unpack_sources(tmp_path / "layer/released")
+    cluster = [machines.add(tmp_path / "layer") for _ in HOSTS]
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: machine.run(RELEASED_INSTALLATION, timeout=LONG_SECONDS), cluster))
     cluster[0].run("mkdir -p .ssh && systemctl enable --now meshcron")
@@ -159,18 +138,6 @@ def test_48_rolling_upgrade_and_key_rotation_lose_no_tick(cluster, tmp_path):
     for machine in cluster:
         machine.run("meshcron install")
         assert machine.json("meshcron status --json")["mesh"]["fingerprint"] == fingerprint
-
-
-@pytest.mark.parametrize("release", [R_8034C91], ids=str)
-def test_new_options_are_refused_until_the_last_machine_is_upgraded(cluster):
-    """One machine still runs an old release. Each command that needs the new release exits with code 2 and names that
-    machine."""
-    old, *others = leader_first(cluster)
-    others[0].run("meshcron add base @manually --all -- true")
-    assert upgrade(cluster, others).returncode == 0
-    for command in NEW_COMMANDS:
-        done = others[0].attempt(f"meshcron {command}")
-        assert (done.returncode, f"upgrade {old.name}" in done.stderr) == (2, True), (command, done.stderr)
 
 
 def test_rolling_upgrade_stops_at_the_first_problem(cluster):

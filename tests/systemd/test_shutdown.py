@@ -169,11 +169,11 @@ def test_the_jobs_of_a_hung_agent_get_term_at_a_shutdown(machines):
     assert (service.log.read_text(), service.result()) == ("started\nmounted\n", [RESTARTED])
 
 
-@pytest.mark.parametrize("older", ["unit", "agent"])
-def test_with_an_older_unit_or_agent_the_run_fails_after_the_boot(machines, server, older):
-    """An older agent has no handler for the unit's signal. The test removes it from this one."""
+@pytest.mark.parametrize("lacking", ["unit", "agent"])
+def test_without_the_signal_of_a_shutdown_the_run_fails_after_the_boot(machines, server, lacking):
+    """The unit of 0.3.0 does not send it. An agent that is starting has no handler yet; the test removes that."""
     laptop = Service(machines, "system", server)
-    if older == "unit":
+    if lacking == "unit":
         laptop.machine.run("cat >/etc/systemd/system/meshcron.service", stdin=R_47544F77.unit)
     else:
         laptop.run(f"sed -i '/listen_for_machine/d' /{layers.SITE_PACKAGES}/meshcron/daemon/main.py")

@@ -11,7 +11,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.errors import MeshcronError
 from meshcron.runtime.notify import connections, mail, redaction, services
 from meshcron.service.schema import bodies
-from meshcron.service.schema.receiver_form import receiver_variants
+from meshcron.service.schema.receiver_form import receiver_of_body
 from meshcron.text import receivers
 from tests.fuzz.target import Target, json_seeds
 
@@ -20,7 +20,7 @@ SECRET = "SECRET"
 
 def check_receiver_request(data: bytes) -> bool:
     try:
-        receiver, *_ = receiver_variants(bodies.parse_object(data))
+        receiver = receiver_of_body(bodies.parse_object(data))
     except MeshcronError as error:
         str(error).encode()  # the response is UTF-8
         return False

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.integration.notify.loopback import Mailbox
@@ -72,7 +72,7 @@ def test_a_zone_that_raises_and_a_missing_zone_stop_only_their_job(tmp_path: Pat
             steady.add("other", f"echo $MESHCRON_SCHEDULED_AT >>{ticks_file}", "*/2 * * * * *", **ON_STEADY)
             steady.add("report", "true", "*/2 * * * * *", **ON_STEADY)
             receiver = {"to": "ops@example.org", "server": f"smtp://127.0.0.1:{mailbox.port}"}
-            wait_for(lambda: all(agent.mesh["protocol"] == UNASKED for agent in cluster.agents), "the newest protocol")
+            wait_for(lambda: all(agent.mesh["protocol"] == PROTOCOL for agent in cluster.agents), "the newest protocol")
 
             for number, (zone, (damage, error)) in enumerate(DAMAGES.items()):
                 # Each zone has its own receiver, because a receiver's second failure waits for a minute.

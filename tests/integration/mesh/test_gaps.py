@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests import shared_clock
 from tests.integration.agent.real_agent import until_there, wait_for
 from tests.integration.mesh.commands import cli
@@ -52,7 +52,7 @@ def test_one_command_completes_a_diamond_after_an_overrun_a_failed_day_and_a_kil
         follower.add("right", log, parent_jobs=["export"], **common)
         has_both = f"grep {day} {tmp_path}/left && grep {day} {tmp_path}/right"
         follower.add("report", f"{has_both} && {log}", parent_jobs=["left", "right"], **common)
-        wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in cluster.agents), "the newest protocol")
+        wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
 
         clock.jump_to(times[0].timestamp())
         wait_until("left", "running")
@@ -104,7 +104,7 @@ def test_one_command_fills_three_gaps_across_a_live_run_and_a_kill_of_the_leader
             cluster.leader.add("export", command, "0 * * * *", timezone=ZONE, starts_at=hours[0], **common)
             cluster.leader.add("load", command, parent_jobs=["export"], **common)
             cluster.leader.add("report", command, parent_jobs=["load"], **common)
-            wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in cluster.agents), "the newest protocol")
+            wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
 
             for hour in gaps:
                 (tmp_path / f"export-{hour}.fail").touch()

@@ -135,7 +135,7 @@ def test_a_refused_request_does_not_use_up_an_invitation(inviter: RealAgent) -> 
         replace(good, public_key="#" * 40): "not valid",
         replace(good, public_key="\u20ac" * 40): "not valid",
         replace(good, public_key="short"): "not valid",
-        replace(good, protocol=3): "upgrade meshcron",
+        replace(good, protocol=PROTOCOL - 1): "upgrade meshcron",
         replace(good, ledger="etcd"): "remove its `ledger` setting",
     }
     for request, reason in refusals.items():

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests import shared_clock
 from tests.integration.agent.real_agent import until_there, wait_for
 from tests.integration.mesh.commands import cli
@@ -48,7 +48,7 @@ def test_one_command_runs_a_chain_for_four_missed_days_across_a_kill_of_the_lead
             leader.add("export", command, f"0 {first.hour} * * *", **common)
             leader.add("load", command, parent_jobs=["export"], **common)
             leader.add("report", command, parent_jobs=["load"], **common)
-            wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in cluster.agents), "the newest protocol")
+            wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
 
             follower.stop()
             clock.jump_to((first + timedelta(days=3, hours=2)).timestamp())

@@ -10,7 +10,7 @@ import pytest
 
 from meshcron import config_loader
 from meshcron.formats.invitation_code import parse_code
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.invitations import newcomer
 from tests.etcd import PREFIX
 from tests.integration.agent.real_agent import READY_SECONDS, meshcron, wait_for
@@ -26,7 +26,7 @@ def own(directory: Path, ledger: str) -> Iterator[RealCluster]:
     with three_voters(directory, ledger=ledger) as cluster:
         cluster.leader.add("old")
         wait_for(lambda: all(one.jobs() == ["old"] for one in cluster.agents), "the job")
-        wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in cluster.agents), "the newest protocol")
+        wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
         yield cluster
 
 

@@ -24,19 +24,18 @@ import pytest
 from meshcron.domain.model import HOST_TAG
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX
 from meshcron.net.transport import MESH_MESSAGES_MAX
-from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh import counted_silences
 from tests.integration.mesh.counted_silences import PUBLISHED, logged_counts
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
 from tests.ledgers import EMBEDDED
-from tests.released.releases import R_C02FFA9B, OldAgent
 
 pytestmark = pytest.mark.named
 
 STALL_SECONDS = 4.0, 6.0
 
-OLD_QUEUE_MESSAGES = 128
-"""The receive queue of 0.8.0. Appends must also fit into it, because a follower may run that release."""
+APPENDS_MAX = 128
+"""A silent follower gets fewer appends, however many entries are committed. A load must exceed this to be a test."""
 
 NAMES = ("one", "two", "three", "four")
 """On the embedded ledger, three of them vote, and one is a learner. On etcd, all count as voters."""
@@ -76,14 +75,9 @@ def edits(per_second: int, clients: int) -> Load:
 
 
 @contextmanager
-def counting_cluster(
-    directory: Path, ledger: str = EMBEDDED, old_build: dict[str, str] | None = None
-) -> Iterator[RealCluster]:
-    """Four agents that count what they send to silent peers. With `old_build`, they run the code of that release."""
+def counting_cluster(directory: Path, ledger: str = EMBEDDED) -> Iterator[RealCluster]:
+    """Four agents that count what they send to silent peers."""
     cluster = RealCluster(directory, NAMES, ledger=ledger)
-    if old_build:
-        with_tests = old_build | {"PYTHONPATH": f"{old_build['PYTHONPATH']}:{ROOT}"}
-        cluster.agents = [OldAgent(directory / name, cluster.key_file, with_tests) for name in NAMES]
     for agent in cluster.agents:
         agent.module = counted_silences.__name__
     try:
@@ -157,18 +151,8 @@ def test_followers_survive_50_stalls_while_the_cluster_commits_entries(tmp_path,
     with counting_cluster(tmp_path, ledger) as cluster, without_exits(cluster):
         rates = sorted(stall_followers(cluster, load) for _ in range(25))
         print(f"entries a second: {rates[0]:.0f} to {rates[-1]:.0f}, median {rates[len(rates) // 2]:.0f}")
-    assert rates[len(rates) // 2] * min(STALL_SECONDS) > OLD_QUEUE_MESSAGES, "the load was too low to fill a queue"
-    assert max(counts["Append"] for counts in silences(cluster)) < OLD_QUEUE_MESSAGES
-
-
-def test_the_same_load_overfills_the_queue_of_a_stopped_follower_in_0_8_0(tmp_path):
-    """This shows that the test above can fail."""
-    old_build = R_C02FFA9B.unpack_sources(tmp_path / "sources")
-    with counting_cluster(tmp_path / "agents", old_build=old_build) as cluster:
-        for _ in range(5):
-            stall_followers(cluster, edits(50, clients=4))
-    print(f"{aborts(cluster)} aborts; at most {most_direct_messages(cluster)} direct messages for a stopped agent")
-    assert max(counts["Append"] for counts in silences(cluster)) > OLD_QUEUE_MESSAGES
+    assert rates[len(rates) // 2] * min(STALL_SECONDS) > APPENDS_MAX, "the load was too low to fill a queue"
+    assert max(counts["Append"] for counts in silences(cluster)) < APPENDS_MAX
 
 
 def test_an_agent_survives_stalls_while_it_gets_30_manual_runs_a_second(tmp_path):
@@ -179,7 +163,7 @@ def test_an_agent_survives_stalls_while_it_gets_30_manual_runs_a_second(tmp_path
         for _ in range(5):
             stall(cluster, [stopped], Load("/v1/jobs/pinned", 30, clients=8), through=cluster.leader)
             wait_for(lambda: not cluster.leader.mesh["open_executions"], "the end of all runs", 60)
-    assert most_direct_messages(cluster) > OLD_QUEUE_MESSAGES, "the load was too low to fill a queue"
+    assert most_direct_messages(cluster) > APPENDS_MAX, "the load was too low to fill a queue"
 
 
 def test_a_leader_survives_stalls_while_a_follower_forwards_the_writes_of_64_clients(tmp_path):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch, three_voters
 from tests.next_build import NEXT as NEXT_BUILD
@@ -58,9 +58,9 @@ def test_48_a_rolling_upgrade_can_be_undone_until_all_agents_are_upgraded(new_cl
     for module in (NEXT, OLD):
         for agent in new_cluster.agents[:2]:
             install(new_cluster, watch, agent, module)
-            assert protocols(new_cluster) == [UNASKED] * 3
+            assert protocols(new_cluster) == [PROTOCOL] * 3
     for agent in new_cluster.agents:
-        assert protocols(new_cluster) == [UNASKED] * 3
+        assert protocols(new_cluster) == [PROTOCOL] * 3
         install(new_cluster, watch, agent, NEXT)
     wait_for(lambda: protocols(new_cluster) == [NEXT_BUILD.protocol] * 3, "the next protocol")
     watch.wait_for_more(3)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests import shared_clock
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
@@ -47,7 +47,7 @@ def test_a_phone_at_a_follower_stays_signed_in_and_opens_an_old_failure_until_it
         cluster.heal(1, FORM_SECONDS)
         leader, [follower] = cluster.leader, cluster.followers
         leader.add("job", 'exit "${CODE:-0}"', tags={"role": "db"}, concurrency="allow")
-        wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in cluster.agents), "the newest protocol")
+        wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
 
         phone = Browser(follower.client.port)
         sign_in(phone, follower)
