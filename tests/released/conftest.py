@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import compileall
+
 import pytest
 
 from tests.released.releases import LAST_RELEASE, RELEASES, Release
@@ -17,4 +19,7 @@ def release(request: pytest.FixtureRequest) -> Release:
 @pytest.fixture(scope="session")
 def old_build(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The environment variables that make `python -m meshcron` run the last release."""
-    return LAST_RELEASE.unpack_sources(tmp_path_factory.mktemp("old-build"))
+    directory = tmp_path_factory.mktemp("old-build")
+    variables = LAST_RELEASE.unpack_sources(directory)
+    assert compileall.compile_dir(directory / "meshcron", quiet=1)  # or each start may have to compile the sources
+    return variables

@@ -1,22 +1,25 @@
-"""Applies logs with the sources of a release, and prints the rows that each entry produces.
+"""Applies logs with the sources of the last release, and prints the rows that each entry produces.
 
-`test_rows.py` runs this program with `Release.catalog_modules` as arguments, and sends one log per input line.
+`test_rows.py` runs this program, and sends one log per input line.
 """
 
 from __future__ import annotations
 
 import json
 import sys
-from importlib import import_module
 
 import msgspec
 
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.state.state import State
+from meshcron.core.ledger.interface import Committed
+from meshcron.formats import entries
+
 if __name__ == "__main__":
-    entries, catalog, state = map(import_module, sys.argv[1:])
     for line in sys.stdin:
-        old = catalog.Catalog(state.State())
+        old = Catalog(State())
         produced = []
         for index, body in enumerate(json.loads(line), 1):
-            _, rows = old.apply(catalog.Committed(index, 1, index, entries.decode(body.encode())))
+            _, rows = old.apply(Committed(index, 1, index, entries.decode(body.encode())))
             produced.append(sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in rows))
         print(json.dumps(produced))

@@ -24,11 +24,10 @@ from meshcron import systemd
 from meshcron.cli.machine.boot import control, supervisor
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import DAY_US, HOUR_US
-from meshcron.domain.health import Problem
 from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import PROTOCOL, Change
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime import crashes, volume
 from meshcron.runtime.credentials import new_key, write_private
 from meshcron.runtime.processes import detached
@@ -43,7 +42,7 @@ from meshcron.store.files import directory
 from meshcron.version import RELEASE
 from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
-from tests.released.releases import OUTDATED
+from tests.released.releases import LAST_RELEASE
 from tests.released.sample import (
     BOOT_ID,
     DETACHED,
@@ -174,7 +173,7 @@ def record(target: Path, work: Path) -> None:
     logs = {"agents": [*real, _renewal(real), *_clock_faults(real), _removal(real)]}
     with patch("meshcron.core.ledger.log.KEPT_ENTRIES", 100_000):
         logs |= {scene.__name__: scene() for scene in SCENES}
-        logs |= {"upgrade": _upgrade(), "home": whole_log(run_health_seed(HEALTH_SEED).leader())}
+        logs |= {"home": whole_log(run_health_seed(HEALTH_SEED).leader())}
     logs |= {f"seed {one}": log_at_protocol(one, PROTOCOL) for one in SEEDS}
     write_logs(RELEASE, logs, target)
     write_schema(RELEASE, target)
@@ -194,7 +193,8 @@ def _live(
     one: RealAgent, two: RealAgent, three: RealAgent, four: RealAgent, build: dict[str, str], backup: Path
 ) -> dict[str, Any]:
     """Runs the recorded scenario: `two` is offline for a while and returns, `three` falls asleep, and `four` goes back
-    to the last release. Then the voter is killed, and `two` continues alone. Returns the API responses."""
+    to the last release, if that has an older protocol. Then the voter is killed, and `two` continues alone. Returns the
+    API responses."""
 
     def statuses(name: str) -> list[str]:
         return [execution["status"] for execution in one.executions(name)]
@@ -221,7 +221,8 @@ def _live(
     before = statuses("local").count("success")
     wait_for(lambda: statuses("local").count("success") > before + 2, "more standalone runs")
     _fall_asleep(one, three)
-    _go_back(one, four, build)
+    if LAST_RELEASE.protocol < PROTOCOL:
+        _go_back(one, four, build)
     _cause_problems(one)
     one.call("POST", "/v1/pause", {"tag": "meshcron.host=one", "drain": True})
     one.call("POST", "/v1/jobs/archive/run-as-of", {"time": TUESDAY, "env": {"TARGET": "nas"}, "agents": ["one"]})
@@ -293,12 +294,12 @@ def _outlive_a_failure(one: RealAgent) -> None:
 
 
 def _go_back(one: RealAgent, four: RealAgent, build: dict[str, str]) -> None:
-    """`four` joins, and returns with the last release that the cluster refuses."""
+    """`four` joins, and returns with the last release, which the cluster refuses."""
     four.start(**build)
     wait_for(lambda: "four" in {member["Name"] for member in one.call("GET", "/v1/members")}, "the join")
     time.sleep(1)  # until it is on the disk
     four.kill()
-    four.start(**OUTDATED[-1].unpack_sources(four.directory.with_name("outdated-release")))
+    four.start(**LAST_RELEASE.unpack_sources(four.directory.with_name("outdated-release")))
     wait_for(lambda: any(member["refused"] for member in one.call("GET", "/v1/members")), "the refusal", 60)
     four.kill()
 
@@ -395,22 +396,6 @@ def _removal(log: list[Entry]) -> Entry:
     state = effects(log)[0]
     [number] = (number for number, member in state.members.items() if member.name == "two")
     return entries.MemberRemove(number, state.clock.cluster_us)
-
-
-def _upgrade() -> list[Entry]:
-    """A simulated day before there were health records, and the entries of an upgrade that finds a failure."""
-    log: list[Entry] = log_at_protocol(1, Change.HEALTH - 1)
-    state = effects(log)[0]
-    now_us = state.clock.wall_us
-    failure = Problem(
-        kind="failure", status="failed", machine="host0", due_wall_us=now_us, as_of_wall_us=now_us - DAY_US
-    )
-    return [
-        *log,
-        entries.ProtocolVersion(PROTOCOL),
-        entries.JobsOverdue(state.clock.cluster_us, ()),
-        entries.ProblemsDerived(tuple((uid, failure) for uid in state.jobs), is_last=True),
-    ]
 
 
 def _write_small_files(sample: Path) -> None:

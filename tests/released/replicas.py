@@ -12,6 +12,7 @@ from meshcron.core.catalog.state import digest
 from meshcron.core.members import descriptions, outages
 from meshcron.store.database import read_only
 from meshcron.store.shapes import catalog_columns
+from tests.integration.mesh.real_cluster import RealCluster
 
 LOCAL_META_KEYS = (descriptions.KEY, outages.KEY, digest.KEY)
 """The key prefixes of the `meta` rows that each replica writes by itself."""
@@ -44,6 +45,12 @@ def wait_for_equal_tables(data_dirs: Iterable[Path], seconds: float = 40.0) -> R
             return replicas[data_dirs[0].name]
         assert time.monotonic() < until, "the replicas differ:\n" + "\n".join(differences)
         time.sleep(0.2)
+
+
+def assert_no_replica_diverged(cluster: RealCluster) -> None:
+    """Assert that the replicas reach equal tables, and that none has quarantined its database to get there."""
+    wait_for_equal_tables(agent.directory for agent in cluster.agents if agent.is_replica)
+    assert list(cluster.directory.glob("*/set-aside*")) == []
 
 
 def _differences(replicas: dict[str, ReplicatedTables]) -> list[str]:

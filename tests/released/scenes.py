@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.run_variables import time_variable
-from meshcron.formats.protocol import PROTOCOL, Change
 from tests.released.scenes_audit import ephemeral_records
 from tests.released.scenes_errors import (
     crashed_jobs,
@@ -91,13 +88,12 @@ def replaced_order():
 
 
 def open_runs():
-    """A run is open at the upgrade to protocol 7. Then a child job hangs, the leader sleeps, and a user kills it."""
-    lab = with_receivers(Lab(unasked=Change.OPEN_RUNS - 1).start())
+    """A run stays open. Then a child job hangs, the leader sleeps, and a user kills it."""
+    lab = with_receivers(Lab().start())
     lab.put("job", MINUTELY, **DEADLINE)
     end_runs(lab, 1)
     lab.advance_to(121)
     lasting = set(lab.running)
-    lab.schema = replace(lab.schema, unasked=PROTOCOL)
     lab.crash()
     for minute in range(3, 24):
         if minute == 20:
@@ -185,17 +181,15 @@ def backfills():
     return whole_log(led(site.world))
 
 
-def taken_name(protocol=PROTOCOL, *, is_voter=False):
+def taken_name():
     """A PC returns with an empty data directory. A scheduled run of a job with an age has waited for it. So has a
     manual run, which also needs a second PC."""
     with rooms.short_times():
-        site = rooms.Site(1, 3, 2, "default") if is_voter else rooms.Site(1, 1, 2)
-        site.world.unasked = protocol
+        site = rooms.Site(1, 1, 2)
         pc, needed = site.pcs
         needed.tags = {}
         site.boot(site.servers + site.pcs)
         site.run_for(15)
-        assert (pc.node_id in led(site.world).agent.ledger.voters) == is_voter
         site.power_off([needed])
         put(site.world, "manual", "@manually", tags=rooms.PCS, needs=(needed.name,))
         site.run_for(4)
@@ -209,9 +203,9 @@ def taken_name(protocol=PROTOCOL, *, is_voter=False):
         return whole_log(led(site.world))
 
 
-def many_problems(protocol=PROTOCOL):
+def many_problems():
     """A job with a count fails on 21 machines."""
-    book = classroom(protocol, 21)
+    book = classroom(21)
     book.put(tags={"role": "pc:21"})
     for one in launch_everywhere(book, 1):
         book.end(one, success=False, at=2)

@@ -2,16 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.state.audit_log import record_of
-from meshcron.core.catalog.state.state import State
-from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
 from meshcron.domain.model import Job
-from meshcron.formats.audit import Record
-from meshcron.formats.entries import Entry
 from tests.simulation.combinations import whole_log
 from tests.simulation.scenes import ask, led
 from tests.simulation.standalone_scenes import Site
@@ -27,14 +19,3 @@ def ephemeral_records():
         ask(world, commands.PutJob(job, actor=ACTOR))
     ask(world, commands.DeleteJob("once", actor=ACTOR))
     return whole_log(led(world))
-
-
-def audit_records(log: Iterable[Entry]) -> list[Record]:
-    """Apply a log, and return the audit records of its entries."""
-    state, records = State(), []
-    catalog = Catalog(state)
-    for index, entry in enumerate(log, 1):
-        committed = Committed(index, 1, index, entry)
-        records.append(record_of(committed, state))
-        catalog.apply(committed)
-    return [one for one in records if one]

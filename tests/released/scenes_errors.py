@@ -1,4 +1,4 @@
-"""Scenarios for the rules of protocol 12 about internal errors, waiting runs, receivers and rollbacks."""
+"""Scenarios about internal errors, waiting runs, receivers and rollbacks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Scenarios for the rules of protocol 10 about child jobs."""
+"""Scenarios about child jobs."""
 
 from __future__ import annotations
 

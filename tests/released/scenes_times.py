@@ -1,4 +1,4 @@
-"""Simulated scenarios for the rules of protocol 9 about scheduled times."""
+"""Simulated scenarios about scheduled times."""
 
 from __future__ import annotations
 

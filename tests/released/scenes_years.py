@@ -1,4 +1,4 @@
-"""Scenarios for the rules of protocol 11."""
+"""Scenarios of a cluster that runs for years: moved parents, removals, repaired receivers and repeated losses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every backup format can be restored, and a cluster can be backed up in the middle of an upgrade."""
+"""Every backup format, and the backup of every release, can be restored."""
 
 from __future__ import annotations
 
@@ -9,29 +9,28 @@ import pytest
 
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
-from tests.integration.mesh.real_cluster import RealCluster
 from tests.released.releases import (
+    R_07EB1C5E,
     R_3BABC4DC,
     R_4B78B09E,
-    R_480D0A9,
-    R_8034C91,
     R_47544F77,
     R_AF03D821,
     R_AF91F863,
     R_C02FFA9B,
     R_CC49A8D4,
     R_DE51C23F,
-    OldAgent,
     Release,
     releases_since,
 )
 from tests.released.upgraded import (
+    assert_defaults_are_kept,
     assert_ephemeral_job_is_remembered,
     assert_health_is_kept,
     assert_pairings_are_kept,
     assert_past_times_are_kept,
     assert_rounds_are_kept,
     known_part,
+    recorded_export,
     upgraded,
 )
 from tests.unit.api.api_client import Client
@@ -77,7 +76,7 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
     """After the restore, the API returns the same jobs, calendars and receivers as the release did, and the tokens
     work. The secrets still decrypt, even if the cluster key had been rotated."""
     with upgraded(release, tmp_path, from_backup=True) as agent:
-        assert agent.call("GET", "/v1/export") == json.loads((tmp_path / "jobs.json").read_bytes())
+        assert agent.call("GET", "/v1/export") == recorded_export(tmp_path)
         recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
         assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200
@@ -90,7 +89,7 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
             assert [one["status"] for one in agent.executions("often")] == ["failed"] + ["success"] * 100
         if release == R_3BABC4DC:
             assert_health_is_kept(agent, "daily", "upload", "db1", "db2", "db3")
-        if release in releases_since(R_3BABC4DC):
+        if release in {R_3BABC4DC, R_AF91F863, R_DE51C23F, R_C02FFA9B}:
             changes = json.loads((tmp_path / "changes.json").read_bytes())
             assert known_part(agent.call("GET", "/v1/changes"), changes) == changes
         if release == R_AF91F863:
@@ -103,6 +102,10 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         if release == R_C02FFA9B:
             assert_health_is_kept(agent, "probe", "report", "merge")
             assert_pairings_are_kept(agent)
+        if release == R_07EB1C5E:
+            assert_defaults_are_kept(agent)
+            assert agent.client_with("ci.token")("POST", "/v1/jobs/umask/run?wait=20").status == 200
+            assert [one["output"] for one in agent.executions("umask")] == ["0077\n"] * 2
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
@@ -110,30 +113,3 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         agent.call("POST", "/v1/jobs/secret/run?wait=20")
         after = agent.executions("secret")[-1]
         assert (after["id"] != before["id"], after["output"]) == (True, before["output"])
-
-
-@pytest.mark.named
-@pytest.mark.parametrize("release", [R_480D0A9, R_8034C91], indirect=True, ids=str)
-def test_only_an_upgraded_agent_can_take_a_backup_in_a_mixed_version_cluster(
-    tmp_path: Path, release: Release, old_build: dict[str, str]
-) -> None:
-    """A cluster has one old and one upgraded agent. `meshcron backup` succeeds on the upgraded agent. On the old agent,
-    it fails with an error about the version."""
-    real = RealCluster(tmp_path / "new", ["one"])
-    new, old = real.agents[0], OldAgent(tmp_path / "old", real.key_file, old_build)
-    try:
-        real.start(voters=1)
-        real.agents.append(old)
-        old.start()
-        real.heal()
-        new.add("kept")  # only now: the first job raises the protocol as far as all members support
-        done = meshcron("backup", tmp_path / "backup", "--data-dir", new.directory)
-        assert (done.returncode, "has not recorded it" in done.stderr) == (0, True), done
-        # The backup is not recorded in the log, because the cluster's older protocol has no entry for it.
-        assert (new.mesh["last_backup"], new.mesh["protocol"] <= release.protocol) == (None, True)
-        done = meshcron("backup", tmp_path / "other", "--data-dir", old.directory)
-        assert (done.returncode, "older version of meshcron" in done.stderr) == (2, True), done
-        args = ("--data-dir", tmp_path / "restored", "--key-file", real.key_file, "--no-mdns", "--yes")
-        assert "still runs on old, one" in meshcron("restore", tmp_path / "backup", *args).stderr
-    finally:
-        real.close()

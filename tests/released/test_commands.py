@@ -1,4 +1,4 @@
-"""The commands of this build work with an agent of 0.2.0, which does not return the status of a job."""
+"""The commands of this build work with an agent of the last release, which runs until its restart."""
 
 from __future__ import annotations
 
@@ -8,20 +8,19 @@ import pytest
 
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
 from tests.integration.agent.real_agent import meshcron, wait_for
-from tests.released.releases import R_4B78B09E, OldAgent
+from tests.released.releases import OldAgent
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
-def test_ls_show_and_status_work_with_an_agent_of_0_2_0(tmp_path, old_build):
+def test_ls_show_and_status_work_with_an_agent_of_the_last_release(tmp_path, old_build):
     key_file = tmp_path / "cluster.key"
     key_file.touch(mode=0o600)
     key_file.write_text(ClusterKey(os.urandom(SECRET_BYTES)).text)
     agent = OldAgent(tmp_path / "old", key_file, old_build)
 
-    def lines(*args):
+    def lines(*args, code=0):
         done = meshcron(*args, "--data-dir", agent.directory)
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == code, done.stderr
         return done.stdout.splitlines()
 
     agent.start()
@@ -33,6 +32,6 @@ def test_ls_show_and_status_work_with_an_agent_of_0_2_0(tmp_path, old_build):
         assert [line.split()[3] for line in lines("ls")[1:]] == ["failed", "success"]
         assert [line.split()[0] for line in lines("ls", "--status", "failed")[1:]] == ["bad"]
         assert ["status", "failed"] in [line.split() for line in lines("show", "bad")]
-        assert "the agent has an older version" in lines("status")[0]
+        assert any("bad" in line and "failed" in line for line in lines("status", code=4))
     finally:
         agent.kill()

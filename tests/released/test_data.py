@@ -19,18 +19,21 @@ import pytest
 from meshcron.domain.constants import SECOND_US
 from meshcron.formats.pending import Join
 from meshcron.formats.pending_rows import value_of
-from meshcron.formats.protocol import UNASKED, Change
+from meshcron.formats.protocol import OLDEST, PROTOCOL
 from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
 from tests.released.releases import (
+    R_07EB1C5E,
     R_3BABC4DC,
     R_4B78B09E,
     R_8034C91,
     R_47544F77,
     R_AF03D821,
     R_AF91F863,
+    R_C02FFA9B,
     R_CC49A8D4,
+    R_DE51C23F,
     RELEASES,
     Release,
     releases_since,
@@ -42,6 +45,7 @@ from tests.released.upgraded import (
     assert_health_is_kept,
     assert_past_times_are_kept,
     known_part,
+    recorded_export,
     stopped_agents,
     upgraded,
 )
@@ -55,9 +59,10 @@ only_cc49a8d4 = pytest.mark.parametrize("release", [R_CC49A8D4], indirect=True, 
 only_3babc4dc = pytest.mark.parametrize("release", [R_3BABC4DC], indirect=True, ids=str)
 only_af91f863 = pytest.mark.parametrize("release", [R_AF91F863], indirect=True, ids=str)
 since_8034c91 = pytest.mark.parametrize("release", releases_since(R_8034C91), indirect=True, ids=str)
-before_health = pytest.mark.parametrize(
-    "release", [one for one in RELEASES if one.protocol < Change.HEALTH], indirect=True, ids=str
-)
+before_health = pytest.mark.parametrize("release", RELEASES[: RELEASES.index(R_47544F77)], indirect=True, ids=str)
+
+WITH_RECORDED_EDITS = [R_3BABC4DC, R_AF91F863, R_DE51C23F, R_C02FFA9B]
+"""The releases whose archive has `changes.json` and the token of an editor."""
 
 NAS_FLAGS = [
     *("--gate-port", "9946", "--mesh-port", "9947", "--pub-port", "9948"),
@@ -120,6 +125,11 @@ def assert_shared_page_keeps_its_certificate(voter: UpgradedAgent) -> None:
     assert fingerprint == (voter.unpacked / "share.fingerprint").read_text().strip()
 
 
+def test_a_cluster_has_the_protocol_of_the_last_release_as_soon_as_it_is_ready(agent: UpgradedAgent) -> None:
+    """It does not wait for its offline machines."""
+    assert agent.call("GET", "/v1/")["mesh"]["protocol"] == OLDEST
+
+
 def test_jobs_keep_their_settings_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
     """Every job of the release's data is returned unchanged, including acknowledged failures and pauses."""
     recorded = release.responses["jobs"]
@@ -159,22 +169,14 @@ def test_tokens_are_kept_after_an_upgrade(agent: UpgradedAgent, release: Release
 
 @pytest.mark.slow
 @before_health
-def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release, tmp_path: Path) -> None:
-    """After all agents are upgraded, the cluster switches to the newer protocol without a command. It keeps its jobs
-    and their history."""
+def test_jobs_without_health_records_get_them_from_their_history(release: Release, tmp_path: Path) -> None:
+    """The offline workers in the data of af03d821 and 4b78b09e do not delay that. The jobs keep their history."""
     # The machines were off for three days, which must not make any job overdue.
     release = replace(release, restart_at=(datetime.fromisoformat(release.restart_at) + timedelta(days=3)).isoformat())
-    # The data of two releases includes a worker. That of 4b78b09e is upgraded too, and that of af03d821 is removed.
-    flags = {name: FLAGS[name] for name in ("data", "worker")} if release.commit == R_4B78B09E.commit else {"data": []}
-    with stopped_agents(release, tmp_path, *flags) as agents:
-        for one, own in zip(agents, flags.values(), strict=True):
-            one.module = "tests.soon_raised"
-            one.start(*own)
-        voter = agents[0]
+    with stopped_agents(release, tmp_path, "data") as [voter]:
+        voter.module = "tests.soon_raised"  # looks for overdue jobs at once
+        voter.start()
         wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
-        if release.commit == R_AF03D821.commit:
-            assert voter.client("DELETE", "/v1/members/two").status == 202
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
         wait_for(lambda: "recorded the status of the jobs from their history" in voter.log, "the health records")
 
         health = {one["name"]: one["health"] for one in voter.call("GET", "/v1/jobs")}
@@ -187,7 +189,7 @@ def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release,
         assert [one.name for one in tmp_path.glob("*/set-aside*")] == []
 
 
-@pytest.mark.parametrize("release", [R_8034C91, *releases_since(R_3BABC4DC)], indirect=True, ids=str)
+@pytest.mark.parametrize("release", [R_8034C91, *WITH_RECORDED_EDITS], indirect=True, ids=str)
 @pytest.mark.parametrize(
     ("token", "read", "write"), [("reader", 200, 403), ("deploy", 200, 200), ("revoked", 401, 401)]
 )
@@ -214,16 +216,26 @@ def test_calendars_receivers_pauses_and_secrets_are_kept_after_an_upgrade(
 @since_8034c91
 def test_the_job_export_is_unchanged_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
     """Job files in version control show no difference after the upgrade, and jobs keep their source."""
-    assert agent.call("GET", "/v1/export") == json.loads((agent.unpacked / "jobs.json").read_bytes())
-    applied = {R_8034C91: ["applied", "applied-too"], R_AF03D821: ["applied"]}.get(release, [])
+    exported = agent.call("GET", "/v1/export")
+    if release == R_07EB1C5E:  # this job was added after the export
+        exported = [job for job in exported if job["name"] != "last"]
+    assert exported == recorded_export(agent.unpacked)
+    applied = {
+        R_8034C91: ["applied", "applied-too"],
+        R_AF03D821: ["applied"],
+        R_07EB1C5E: ["file-child", "file-plain", "file-workdays"],
+    }.get(release, [])
     assert [job["name"] for job in agent.call("GET", "/v1/export?source=git")] == applied
 
 
 @since_8034c91
-def test_the_audit_log_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
+def test_the_audit_log_is_kept_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
     """All audit entries keep their actor, their time, and their old and new values."""
     recorded = json.loads((agent.unpacked / "audit.json").read_bytes())
-    assert known_part(agent.call("GET", "/v1/audit?count=1000"), recorded) == recorded
+    audit = agent.call("GET", "/v1/audit?count=1000")
+    if release == R_07EB1C5E:  # this job was added and edited after the recording
+        audit = [entry for entry in audit if entry["name"] != "last"]
+    assert known_part(audit, recorded) == recorded
 
 
 @since_8034c91
@@ -269,14 +281,10 @@ def test_secrets_still_decrypt_after_an_upgrade(release: Release, tmp_path_facto
 def test_a_job_from_an_earlier_release_can_be_made_standalone(
     release: Release, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """The job `secret` is made standalone after the upgrade, and still gets its secrets when its machine starts it.
-
-    The sample's offline worker could not read such a job, so it has to be removed first.
-    """
+    """The job `secret` is made standalone after the upgrade, and still gets its secrets when its machine starts it."""
     [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
     change = {"standalone": True, "schedule": "* * * * * *", "tags": {"meshcron.host": "one"}}
     with upgraded(release, tmp_path_factory.mktemp("standalone")) as agent:
-        assert agent.client("DELETE", "/v1/members/two").status == 202
         agent.call("PATCH", "/v1/jobs/secret", change)
 
         def succeeded() -> list[dict[str, Any]]:
@@ -296,7 +304,7 @@ def test_an_upgrade_keeps_the_members_and_the_invitations_and_the_cluster_key(
     recorded = release.responses["invitations"]
     assert known_part(agent.call("GET", "/v1/invitations"), recorded) == recorded
     mesh = agent.call("GET", "/v1/")["mesh"]
-    assert (mesh["protocol"], mesh["fingerprint"]) == (4, "6151940a974bc16e")
+    assert mesh["fingerprint"] == "6151940a974bc16e"
     assert mesh["last_backup"] == "2026-12-27T11:47:31.663613Z"
 
 
@@ -451,7 +459,7 @@ def test_the_unfinished_runs_of_0_3_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: results("scrub") == [("success", "scrubbed\n")], "the run that waited for the lock")
         wait_for(lambda: results("dump") == [("success", "ROWS OF SHOP-DB-1\n")], "the run in the container", 90)
 
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_health_is_kept(voter, "broken", "known", "stale", "yearly")
         assert_history_is_kept(voter, R_47544F77)
         assert list(tmp_path.glob("*/set-aside*")) == []
@@ -511,7 +519,7 @@ def test_a_run_that_0_4_0_missed_causes_a_recovery_for_the_receiver_that_was_not
 @pytest.mark.slow
 def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) -> None:
     """A worker reports a standalone run, a laptop boots after its shutdown, and two containers become ready. The
-    cluster reaches the newest protocol once the machine that it has refused is removed."""
+    machine that the cluster has refused is still named, and can be removed."""
     with stopped_agents(R_CC49A8D4, tmp_path, "data", "worker", "laptop") as (voter, worker, laptop):
         results, statuses = partial(results_of, voter), partial(statuses_of, voter)
         voter.module = worker.module = laptop.module = "tests.soon_raised"
@@ -535,9 +543,9 @@ def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: results("moved") == [("success", "rows of store-db-1\n")], "the new container", 90)
 
         assert [one["Name"] for one in voter.call("GET", "/v1/members") if one["refused"]] == ["old"]
-        assert voter.call("GET", "/v1/")["mesh"]["protocol"] == R_CC49A8D4.protocol
+        assert voter.call("GET", "/v1/")["mesh"]["protocol"] == OLDEST
         assert voter.client("DELETE", "/v1/members/old").status == 202
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_health_is_kept(voter, "partial", "upload", "report", "nightly", "often")
         assert_history_is_kept(voter, R_CC49A8D4)
         assert list(tmp_path.glob("*/set-aside*")) == []
@@ -550,7 +558,7 @@ def test_jobs_with_runs_for_past_times_keep_their_health_after_an_upgrade(agent:
     assert_health_is_kept(agent, "daily", "upload", "sync", "cleanup", "db1", "db2", "db3")
 
 
-@pytest.mark.parametrize("release", releases_since(R_3BABC4DC), indirect=True, ids=str)
+@pytest.mark.parametrize("release", WITH_RECORDED_EDITS, indirect=True, ids=str)
 def test_the_list_of_changes_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
     recorded = json.loads((agent.unpacked / "changes.json").read_bytes())
     assert known_part(agent.call("GET", "/v1/changes"), recorded) == recorded
@@ -600,7 +608,7 @@ def test_the_unfinished_runs_of_0_5_0_continue_after_an_upgrade(tmp_path: Path) 
         laptop.start(*LAPTOP_FLAGS)
         wait_for(lambda: results("cleanup") == [("success", "failed nas\n")], "the child after the boot", 60)
 
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_health_is_kept(voter, "daily", "upload", "db1", "db2", "db3")
         assert_history_is_kept(voter, release)
         assert list(tmp_path.glob("*/set-aside*")) == []
@@ -681,7 +689,7 @@ def test_the_unfinished_runs_of_0_6_0_continue_after_an_upgrade(tmp_path: Path) 
         voter.call("POST", "/v1/jobs/right/run-as-of", {"time": "2027-01-02T02:00:00+09:00"})
         wait_for(lambda: results("merge") == [success_for("2027-01-02T09:13:32+09:00")], "the child of both parents")
 
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_ephemeral_job_is_remembered(voter)
         assert_past_times_are_kept(voter)
         assert_health_is_kept(voter, "daily", "upload", "dropped", "postponed")

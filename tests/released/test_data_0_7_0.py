@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import run, why_not
 from tests.released.releases import R_DE51C23F
@@ -52,7 +52,7 @@ def test_the_rounds_and_the_waiting_run_of_0_7_0_continue_after_an_upgrade(tmp_p
         voter.start(*VOTER_FLAGS)
         branch.start(*BRANCH_FLAGS)
         wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter", WAIT_SECONDS)
-        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", WAIT_SECONDS)
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", WAIT_SECONDS)
 
         assert_rounds_are_kept(voter)
         check_health_and_notifications_are_kept(voter)

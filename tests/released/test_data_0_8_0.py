@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.processes.host.boot import kernel_boot_id
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.notify.loopback import Hook
@@ -97,7 +97,7 @@ def start_cluster(voter: UpgradedAgent, member: UpgradedAgent) -> None:
     member.start(*MEMBER_FLAGS)
     wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter", WAIT_SECONDS)
     wait_for(lambda: member.client("GET", "/ready").status == 200, "a ready member", WAIT_SECONDS)
-    wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", WAIT_SECONDS)
+    wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", WAIT_SECONDS)
 
 
 def check_past_rounds_are_completed(voter: UpgradedAgent) -> None:

@@ -1,4 +1,4 @@
-"""Voters of a recent release and of the current build, all with the real timers, go through 20 fail-overs."""
+"""Voters of the last release and of the current build, all with the real timers, go through 20 fail-overs."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch, until_another_leads
-from tests.released.releases import CI_RELEASE, OldAgent, releases_since
+from tests.released.releases import OldAgent
+from tests.released.replicas import assert_no_replica_diverged
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", releases_since(CI_RELEASE), indirect=True, ids=str)]
+pytestmark = pytest.mark.named
 
 KILL, STOP = "kill -9", "SIGSTOP"
 FAULTS = (STOP, KILL, KILL, KILL, STOP, KILL, KILL, STOP, KILL, KILL)
@@ -108,3 +109,4 @@ def test_ten_failovers_cause_no_false_warning(mixed: RealCluster) -> None:
     warnings.collect("after the last fault")
     assert warnings.false == []
     assert builds == {"old", "new"}
+    assert_no_replica_diverged(mixed)

@@ -1,5 +1,4 @@
-"""No command, option, route, field, metric or configuration key of a release is removed, because programs rely
-on them."""
+"""The names that the user docs of the last release show keep working, because programs rely on them."""
 
 from __future__ import annotations
 
@@ -11,19 +10,19 @@ from pathlib import Path
 import click
 import pytest
 
-from meshcron.cli.base.groups import COMMON_OPTIONS
 from meshcron.cli.root import root
+from tests.integration.agent.real_agent import ROOT
+from tests.programs import needs
 from tests.released.interface import options_in
-from tests.released.releases import RELEASED, RELEASES
+from tests.released.releases import LAST_RELEASE, RELEASED
 
-RECORDS = sorted(RELEASED.glob("interface-*.json"))
-"""The interface of each release. That of a version is recorded with its samples, before it is added to RELEASES."""
+RECORD = RELEASED / f"interface-{LAST_RELEASE}.json"
 
 
-def check(*records: Path) -> subprocess.CompletedProcess[str]:
-    """Compare the current build with recorded interfaces."""
+def check(record: Path) -> subprocess.CompletedProcess[str]:
+    """Compare the current build with the documented part of a recorded interface."""
     meshcron = Path(sys.executable).with_name("meshcron")
-    args = [sys.executable, str(RELEASED / "interface.py"), "check", str(meshcron), *map(str, records)]
+    args = [sys.executable, RELEASED / "interface.py", "check-documented", meshcron, ROOT, record]
     return subprocess.run(args, capture_output=True, text=True, check=False)
 
 
@@ -38,20 +37,12 @@ def command(command_name: str) -> click.Command:
     return found
 
 
-@pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.stem.removeprefix("interface-"))
-def test_every_released_command_keeps_its_options(record: Path) -> None:
-    """Scripts may use any option of an earlier release. Such an option may become an alias, but must not be removed."""
-    # This test is a fast subset of `interface.py check`.
-    for command_name, options in json.loads(record.read_text())["commands"].items():
+def test_every_documented_command_keeps_its_options() -> None:
+    """This test is a fast subset of `interface.py check-documented`."""
+    for command_name, options in json.loads(RECORD.read_text())["documented"]["commands"].items():
         known = command(command_name)
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
-        if known is root:
-            today |= COMMON_OPTIONS.keys()  # these may come before the command
-        assert set(options) - {"--help", "--version"} <= today, f"meshcron {command_name}"
-
-
-def test_every_release_has_a_recorded_interface() -> None:
-    assert {release.interface for release in RELEASES} <= set(RECORDS)
+        assert set(options) - {"--help", "--help-all", "--version"} <= today, f"meshcron {command_name}"
 
 
 def test_the_interface_check_ignores_an_option_that_a_help_text_only_mentions_in_prose() -> None:
@@ -60,17 +51,15 @@ def test_the_interface_check_ignores_an_option_that_a_help_text_only_mentions_in
 
 
 @pytest.mark.slow
-def test_the_current_build_keeps_the_commands_routes_and_metrics_of_every_release() -> None:
-    """Each release has a recorded list of its commands, routes and metrics. `interface.py check` must find all of them
-    in the current build."""
-    # One call checks all releases, so that each help text is read only once.
-    done = check(*RECORDS)
-    assert (done.stdout, done.returncode) == ("all is there\n", 0), done.stderr
+@needs("curl")
+def test_the_current_build_keeps_the_documented_interface_of_the_last_release() -> None:
+    done = check(RECORD)
+    assert (done.stdout, done.returncode) == ("all that is documented is there\n", 0), done.stderr
 
 
 @pytest.mark.slow
 def test_the_interface_check_reports_each_kind_of_removed_item(tmp_path: Path) -> None:
-    """The check reports a missing command, option, route, field, metric, label and parameter."""
+    """The check reports a missing command, option, route, field, metric, label, parameter, variable, key and script."""
     record = {
         "commands": {"ls": ["--nowhere"], "nowhere": [], "token nowhere": ["--json"]},
         "routes": {"/v1/jobs": ["GET", "DELETE"]},
@@ -78,9 +67,12 @@ def test_the_interface_check_reports_each_kind_of_removed_item(tmp_path: Path) -
         "metrics": ["meshcron_nowhere", "meshcron_jobs{nowhere}"],
         "operations": {"GET /v1/jobs": ["_start", "nowhere"]},
         "configuration": {},
+        "variables": ["MESHCRON_NOWHERE", "MESHCRON_JOB for a run"],
+        "properties": ["nowhere", "schedule"],
+        "scripts": ["nowhere", "job-list"],
     }
     file = tmp_path / "record.json"
-    file.write_text(json.dumps(record))
+    file.write_text(json.dumps({"documented": record}))
     done = check(file)
     assert done.stdout.splitlines() == [
         "OpenAPI, GET /v1/jobs: nowhere",
@@ -88,8 +80,11 @@ def test_the_interface_check_reports_each_kind_of_removed_item(tmp_path: Path) -
         "command: meshcron nowhere --help",
         "command: meshcron token nowhere --json",
         "field of status: .nowhere",
+        "job key in OpenAPI: nowhere",
         "metric: meshcron_jobs{nowhere}",
         "metric: meshcron_nowhere",
         "route: DELETE /v1/jobs",
+        "script: nowhere",
+        "variable: MESHCRON_NOWHERE",
     ]
     assert done.returncode == 1

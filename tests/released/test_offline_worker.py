@@ -1,4 +1,7 @@
-"""A server is upgraded while a worker of the same release is off. The worker is not locked out."""
+"""A server is upgraded while a worker of the last release is off. The worker is not locked out.
+
+The upgrade is to `tests.next_build`, whose protocol is always newer than that of the release.
+"""
 
 from __future__ import annotations
 
@@ -9,22 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.ledgers import EMBEDDED, ETCD
-from tests.released.releases import OUTDATED, R_4B78B09E, R_47544F77, R_AF91F863, OldAgent, Release, long_test_with
+from tests.next_build import NEXT
+from tests.released.releases import LAST_RELEASE, OldAgent
 
 pytestmark = pytest.mark.slow
 
 WORKER = ("--voter", "never", "--sometimes-offline")
-
-with_outdated_releases = long_test_with(
-    [R_47544F77, *(release for release in OUTDATED if release.protocol >= R_AF91F863.protocol)],
-    in_ci=[R_47544F77, R_AF91F863],
-)
-"""Runs a test with releases that hold the protocol back."""
 
 HELD_BACK = "new features are unavailable until meshcron is upgraded on nas (offline)"
 REFUSED = "the cluster has refused nas, because its version of meshcron is too old"
@@ -38,7 +35,7 @@ def ledger_kind() -> str:
 
 
 @pytest.fixture
-def home(tmp_path: Path, release: Release, old_build: dict[str, str], ledger_kind: str) -> Iterator[RealCluster]:
+def home(tmp_path: Path, old_build: dict[str, str], ledger_kind: str) -> Iterator[RealCluster]:
     """A server and a worker of the release have a job. The worker is stopped, and then the server is upgraded."""
     with closing(RealCluster(tmp_path / "home", ["server", "nas"], ledger=ledger_kind)) as real:
         server = OldAgent(real["server"].directory, real.key_file, old_build)
@@ -48,7 +45,7 @@ def home(tmp_path: Path, release: Release, old_build: dict[str, str], ledger_kin
             old.spawn()  # `start` would not wait long enough for a busy machine to compile the sources
         real.heal(1, FORM_SECONDS)
         server.add("backup", tags={"meshcron.host": "nas"})
-        wait_for(lambda: server.mesh["protocol"] == release.protocol, "the protocol of the release")
+        wait_for(lambda: server.mesh["protocol"] == LAST_RELEASE.protocol, "the protocol of the release")
         assert nas.stop() == 0
         upgrade(real, "server")
         wait_for(lambda: real["server"].leader_name, "a leader", FORM_SECONDS)
@@ -56,12 +53,12 @@ def home(tmp_path: Path, release: Release, old_build: dict[str, str], ledger_kin
 
 
 def upgrade(home: RealCluster, name: str) -> None:
-    """Start the current build on the data of an agent. It raises the protocol after two seconds."""
+    """Start the next build on the data of an agent. As leader, it raises the protocol as soon as it may."""
     old = home[name]
     if old.running:
         assert old.stop() == 0
     new = MeshAgent(old.directory, home.key_file, *old.flags, etcd=home.etcd)
-    new.module = "tests.soon_raised"
+    new.module = "tests.next_build"
     home.agents[home.agents.index(old)] = new
     new.start()
 
@@ -89,31 +86,19 @@ def run_backup(home: RealCluster) -> None:
 
 
 @pytest.mark.parametrize("ledger_kind", [EMBEDDED, pytest.param(ETCD, marks=pytest.mark.named)])
-@pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
-def test_a_new_field_is_refused_with_the_name_of_the_offline_worker_which_runs_its_jobs_when_it_returns(
-    home: RealCluster, release: Release
-) -> None:
+def test_the_offline_worker_holds_the_protocol_back_and_runs_its_jobs_when_it_returns(home: RealCluster) -> None:
     server = home["server"]
-    describe = ("set", "backup", "--description", "Photos", "--data-dir", server.directory)
-    refusal = cli(*describe, code=2)
-    assert "this needs a newer version of meshcron on nas (offline)" in refusal
-    assert REMEDY in refusal
-
     home.heal()
     run_backup(home)
-    assert server.mesh["protocol"] == release.protocol
+    assert server.mesh["protocol"] == LAST_RELEASE.protocol
 
     upgrade(home, "nas")
     home.heal()
-    cli(*describe)
-    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol")
+    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol")
     assert version_warnings(server) == []
 
 
-@with_outdated_releases
-def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(
-    home: RealCluster, release: Release
-) -> None:
+def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(home: RealCluster) -> None:
     """Meanwhile a token can be revoked, and the cluster key can be rotated."""
     server = home["server"]
     assert f"{HELD_BACK}. Try: {REMEDY}" in status(server)
@@ -121,18 +106,17 @@ def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(
     cli("token", "add", "phone", "--data-dir", server.directory)
     cli("token", "rm", "phone", "--data-dir", server.directory)
     server.call("POST", "/v1/cluster-key/rotate", {"fingerprint": server.mesh["fingerprint"]})
-    assert server.mesh["protocol"] == release.protocol
+    assert server.mesh["protocol"] == LAST_RELEASE.protocol
 
     cli("members", "rm", "nas", "--data-dir", server.directory)
-    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol", FORM_SECONDS)
+    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol", FORM_SECONDS)
     assert version_warnings(server) == []
 
 
-@with_outdated_releases
 def test_a_worker_that_goes_back_too_late_is_reported_as_refused_and_not_as_asleep(home: RealCluster) -> None:
     server, old = home["server"], home["nas"]
     upgrade(home, "nas")
-    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol", FORM_SECONDS)
+    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol", FORM_SECONDS)
     assert home["nas"].stop() == 0
     home.agents[1] = old
     old.spawn()

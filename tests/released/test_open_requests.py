@@ -15,12 +15,12 @@ from tests.integration.agent.barriers import closed_barrier
 from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
 from tests.integration.runtime.http_paths import is_sender, senders_of
 from tests.integration.runtime.job_processes import alive
-from tests.released.releases import R_C02FFA9B
+from tests.released.releases import LAST_RELEASE
 
 pytestmark = pytest.mark.named
 
-FORK, PROGRAM, SENDER = "fork", "program", "sender"
-"""What sends a request: a fork of the fork server of 0.8.0, the job's own Python, or the sender."""
+PROGRAM, SENDER = "program", "sender"
+"""What sends a request: the job's own Python, or the sender."""
 
 JOBS = {
     "plain": {},
@@ -32,8 +32,6 @@ JOBS = {
 
 
 def path_of(request: Request) -> str:
-    if "forks.server import" in request.command_line:
-        return FORK
     if "http_request.py" in request.command_line:
         return PROGRAM
     return SENDER if request.client and is_sender(request.client) else "unknown"
@@ -121,35 +119,34 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 
 def start_release(machine: Machine) -> None:
-    """Start 0.8.0, and open requests on both of its paths. It forks only after its first request."""
-    R_C02FFA9B.unpack_sources(machine.packages)
+    """Start the last release, and open requests on both of its paths."""
+    LAST_RELEASE.unpack_sources(machine.packages)
     machine.start()
     machine.add_manual_jobs()
-    assert path_of(machine.open_request("plain")) == PROGRAM
-    assert machine.open_requests() == [FORK, FORK, FORK, PROGRAM]
+    assert machine.open_requests() == [SENDER, SENDER, SENDER, PROGRAM]
     machine.add_scheduled_jobs()
 
 
 @pytest.mark.parametrize("stop", ["terminate", "kill"])
-def test_open_and_armed_requests_of_0_8_0_succeed_after_the_upgrade(machine: Machine, stop: str) -> None:
+def test_open_and_armed_requests_of_the_last_release_succeed_after_the_upgrade(machine: Machine, stop: str) -> None:
     start_release(machine)
     armed = machine.upgrade_with_armed_requests(stop, machine.install_current_build)
-    assert {path_of(request) for request in armed} == {FORK, PROGRAM}
+    assert {path_of(request) for request in armed} == {SENDER, PROGRAM}
     assert machine.open_requests() == [SENDER, SENDER, SENDER, PROGRAM]
     machine.check_results()
 
 
 @pytest.mark.parametrize("stop", ["terminate", "kill"])
-def test_0_8_0_sends_requests_with_the_files_of_the_current_build_until_its_restart(
+def test_the_last_release_sends_requests_with_the_files_of_the_current_build_until_its_restart(
     machine: Machine, stop: str
 ) -> None:
-    """The old agent has lost the files of its fork server, and starts the current build's program for each request."""
+    """The old agent keeps its sender, and starts the current build's program for a job that needs its own Python."""
     start_release(machine)
     with closed_barrier(machine.agent):
         machine.install_current_build()
-    assert machine.open_requests() == [PROGRAM] * 4
+    assert machine.open_requests() == [SENDER, SENDER, SENDER, PROGRAM]
     armed = machine.upgrade_with_armed_requests(stop)
-    assert PROGRAM in {path_of(request) for request in armed}
+    assert {path_of(request) for request in armed} == {SENDER, PROGRAM}
     assert machine.open_requests() == [SENDER, SENDER, SENDER, PROGRAM]
     machine.check_results()
 

@@ -7,34 +7,11 @@ import pytest
 from meshcron.formats import entries
 from meshcron.formats.pending import Join, ParentRun
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.protocol import PROTOCOL, Change
 from tests.integration.agent.real_agent import wait_for
-from tests.released.sample import added_by, decoded, effects, logs_of, pending_rows, sample_of, set_fields
+from tests.released.sample import decoded, logs_of, pending_rows, sample_of, set_fields
 from tests.released.upgraded import upgraded
 
 SAMPLE = sample_of("0.7.0", 10)
-
-EFFECTS = {
-    "SCHEDULED_ROUNDS": "scheduled_rounds",
-    "RECOVERED_WAITS": "recovered_retry",
-    "MOVED_LOSSES": "moved_loss",
-    "MANUAL_FAILURES": "manual_failure",
-}
-"""Changes of protocol 10, each with the scenario in `scenes_rounds.py` whose log depends on it."""
-
-
-def test_each_change_of_protocol_10_has_a_sample():
-    assert {name for name, protocol in vars(Change).items() if protocol == 10} == EFFECTS.keys()
-    assert added_by(10) == ({entries.Paired}, set())
-
-
-@pytest.mark.parametrize("change", EFFECTS)
-def test_a_sample_log_produces_its_recorded_rows_only_with_its_change(change, monkeypatch):
-    steps = logs_of(SAMPLE)[EFFECTS[change]]
-    recorded = [rows for _, rows in steps]
-    assert effects(decoded(steps))[1] == recorded
-    monkeypatch.setattr(Change, change, PROTOCOL + 1)
-    assert effects(decoded(steps))[1] != recorded
 
 
 def test_the_decisions_about_rounds_keep_their_encoding():

@@ -11,7 +11,6 @@ from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Join
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.runtime.crashes import Crashes
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.reminders import watch
@@ -19,9 +18,7 @@ from meshcron.runtime.reminders.schedule import ReminderSchedule
 from tests.released.sample import (
     BOOT_ID,
     LOW_DISK,
-    added_by,
     decoded,
-    effects,
     logs_of,
     meta_rows_of,
     pending_rows,
@@ -32,32 +29,12 @@ from tests.released.sample import (
 
 SAMPLE = sample_of("0.8.0", 11)
 
-EFFECTS = {"ORIGINS": "recovery_after_removal", "DATED_TESTS": "repaired_receiver", "REPEATED_LOSSES": "repeated_loss"}
-"""Changes of protocol 11, each with the scenario in `scenes_years.py` whose log depends on it."""
-
-OUTSIDE_THE_CATALOG = {"PROBLEM_REPORTS", "KEPT_ORDER"}
-"""The first is a call between agents. The leader decides the second, and writes the result into the entry."""
-
 
 @pytest.fixture(scope="module")
 def neglected(tmp_path_factory):
     directory = tmp_path_factory.mktemp("sample")
     SAMPLE.unpack_data(directory)
     return directory / "neglected"
-
-
-def test_each_change_of_protocol_11_has_a_sample():
-    assert {name for name, protocol in vars(Change).items() if protocol == 11} == EFFECTS.keys() | OUTSIDE_THE_CATALOG
-    assert added_by(11) == (set(), {(entries.JobPut, "boundaries")})
-
-
-@pytest.mark.parametrize("change", EFFECTS)
-def test_a_sample_log_produces_its_recorded_rows_only_with_its_change(change, monkeypatch):
-    steps = logs_of(SAMPLE)[EFFECTS[change]]
-    recorded = [rows for _, rows in steps]
-    assert effects(decoded(steps))[1] == recorded
-    monkeypatch.setattr(Change, change, PROTOCOL + 1)
-    assert effects(decoded(steps))[1] != recorded
 
 
 def test_the_boundary_of_a_moved_parent_keeps_its_encoding():

@@ -9,8 +9,6 @@ from unittest.mock import Mock
 import pytest
 
 from meshcron.domain.suspensions import Suspension
-from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.formats.rows import SUSPENSION
 from meshcron.runtime.crashes import Crashes
 from meshcron.runtime.processes.detached import DetachedProcesses
@@ -21,13 +19,9 @@ from tests.released.sample import (
     DETACHED,
     SUBMISSION,
     SUSPECT,
-    added_by,
-    decoded,
-    effects,
     logs_of,
     meta_rows_of,
     sample_of,
-    set_fields,
     values_in,
 )
 
@@ -42,31 +36,10 @@ def faulty(tmp_path_factory):
     return directory / "faulty"
 
 
-def test_each_change_of_protocol_12_has_a_sample():
-    changes = {name for name, protocol in vars(Change).items() if protocol == 12}
-    assert changes == {"SUSPENSIONS", "QUEUED_MANUAL_RUNS", "REPAIRED_RECEIVERS", "ROLLBACKS", "STANDALONE_RETRIES"}
-    kinds = {entries.JobSuspended, entries.JobResumed, entries.RollbackFound}
-    assert added_by(12) == (kinds, {(entries.ResourcePut, "has_new_connection")})
-    logged = [entry for steps in LOGS.values() for entry in decoded(steps)]
-    assert added_by(12)[0] <= {type(entry) for entry in logged}
-    assert added_by(12)[1] <= set_fields(logged)
-
-
 def test_each_kind_of_suspension_is_stored():
     rows = meta_rows_of(step for steps in LOGS.values() for step in steps)
     kinds = {suspension.kind for suspension in values_in(rows, SUSPENSION, Suspension)}
     assert kinds == {"suspended", "disabled", "stopped"}
-
-
-@pytest.mark.parametrize(
-    ("scene", "change"), [("queued_manual_run", "QUEUED_MANUAL_RUNS"), ("standalone_retry", "STANDALONE_RETRIES")]
-)
-def test_a_scene_has_its_recorded_rows_only_with_its_change(monkeypatch, scene, change):
-    steps = LOGS[scene]
-    recorded = [rows for _, rows in steps]
-    assert effects(decoded(steps))[1] == recorded
-    monkeypatch.setattr(Change, change, PROTOCOL + 1)
-    assert effects(decoded(steps))[1] != recorded
 
 
 def test_a_job_that_has_crashed_release_0_9_0_twice_is_suspected_only_by_that_version(faulty):

@@ -14,10 +14,9 @@ from meshcron.core.catalog.state.health import ATTEMPT, COUNTING, DERIVED, Healt
 from meshcron.core.catalog.state.sleepers import ASLEEP, load_asleep
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.core.standalone.holds import Mark
-from meshcron.domain.constants import PROJECT_SEPARATOR, SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.health import UNREPORTED, Health, Problem
-from meshcron.domain.model import Job, Spec
-from meshcron.formats import entries
+from meshcron.domain.model import Spec
 from meshcron.formats.pending import Round
 from meshcron.formats.pending_rows import row_of, value_of
 from meshcron.formats.rows import HEALTH
@@ -27,9 +26,7 @@ from tests.released.sample import (
     FLAGS,
     SLEPT_SECONDS,
     VOLUME,
-    added_by,
     array_rows,
-    decoded,
     load,
     pending_rows,
     sample_of,
@@ -54,29 +51,6 @@ def unpacked(tmp_path_factory):
     directory = tmp_path_factory.mktemp("sample")
     SAMPLE.unpack_data(directory)
     return directory
-
-
-def test_the_sample_logs_cover_every_entry_kind_and_field_that_protocol_6_added():
-    """The logs use everything that `formats/protocol.py` lists for protocol 6, and no list in the new entries is always
-    empty."""
-    log = decoded(steps_of(SAMPLE))
-
-    def of(kind):
-        return [one for one in log if isinstance(one, kind)]
-
-    jobs = [one.job for one in of(entries.JobPut)]
-    kinds, added = added_by(6)
-    assert entries.JobsOverdue in kinds
-    assert {(Job, "overdue_after_us"), (Job, "pipe_to"), (Job, "description")} <= added
-
-    assert kinds - {type(one) for one in log} == set()
-    assert added - set_fields([*log, *jobs]) == set()
-    assert any(PROJECT_SEPARATOR in job.container for job in jobs)
-    overdue = [item for one in of(entries.JobsOverdue) for item in one.items]
-    assert {item.is_explained for item in overdue} == {bool(item.node_id) for item in overdue} == {False, True}
-    assert any(one.items for one in of(entries.ProblemsDerived))
-    assert any(one.heard for one in of(entries.MachinesAsleep))
-    assert any(one.awake for one in of(entries.MachinesAsleep))
 
 
 def test_the_sample_logs_cover_every_field_of_a_health_record_and_of_a_round():

@@ -17,19 +17,16 @@ import pytest
 from meshcron.core.catalog.state.health import OPEN_RUN, HealthStates
 from meshcron.core.catalog.state.notice_queues import WAITING, QueuedNotice
 from meshcron.core.catalog.state.notice_tracks import TRACK, Track
-from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.state.summaries import JOB_COUNT, Summaries
 from meshcron.core.catalog.state.wakes import KEY as WAKE
 from meshcron.core.members.descriptions import Descriptions
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.domain.health import Health, OpenRun
-from meshcron.domain.model import Job, Spec, Status
-from meshcron.domain.notices import Notice, Receiver
-from meshcron.formats import entries
+from meshcron.domain.model import Spec, Status
+from meshcron.domain.notices import Notice
 from meshcron.formats.messages import Report
 from meshcron.formats.pending import Progress
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.protocol import Change
 from meshcron.formats.rows import HEALTH
 from meshcron.formats.wake import REBOOTING, Wake
 from meshcron.store.files.directory import DataDirectory
@@ -37,14 +34,10 @@ from meshcron.store.tables import Tables
 from tests.integration.agent.real_agent import wait_for
 from tests.released.sample import (
     FLAGS,
-    added_by,
-    decoded,
     load,
-    logs_of,
     meta_rows_of,
     on_pool,
     pending_rows,
-    replay,
     sample_of,
     set_fields,
     steps_of,
@@ -62,16 +55,6 @@ STORED_FIELDS = {
     Progress: "has_shutdown",
 }
 """The fields that 0.4.0 added to the rows of the catalog."""
-
-EFFECTS = {
-    "KEPT_FAILURES": "agents",
-    "MISSED_RECOVERIES": "no_free_slot",
-    "OPEN_RUNS": "open_runs",
-    "REPLACED_ORDERS": "replaced_order",
-    "SHUTDOWNS": "shutdown",
-    "STOPPED_PARENTS": "stopped_parent",
-}
-"""Each change of protocol 7 that the catalog applies, and a log that depends on it."""
 
 REASONS = (
     "parent not needed: unneeded",
@@ -95,28 +78,6 @@ def meta_rows():
     return meta_rows_of(steps_of(SAMPLE))
 
 
-def test_the_sample_logs_cover_every_entry_kind_field_and_event_type_that_protocol_7_added():
-    log = decoded(steps_of(SAMPLE))
-
-    def of(kind):
-        return [one for one in log if isinstance(one, kind)]
-
-    jobs = [one.job for one in of(entries.JobPut)]
-    results = [item for one in of(entries.Results) for item in one.items]
-    endings = [item.ending for item in results if item.ending]
-    resources = [one.resource for one in of(entries.ResourcePut)]
-    receivers = [msgspec.json.decode(one.body, type=Receiver) for one in resources if one.kind == "receiver"]
-    kinds, added = added_by(7)
-    assert entries.DeviceRenew in kinds
-    assert {(Job, "warning_exit_codes"), (entries.JobsOverdue, "hung")} <= added
-
-    assert kinds - {type(one) for one in log} == set()
-    assert added - set_fields([*log, *jobs, *results, *endings]) == set()
-    assert {bool(one.usage.peak_memory_bytes) for one in endings if one.usage} == {False, True}
-    assert any("warning" in receiver.on for receiver in receivers)
-    assert any("warning" in (job.notify.on or ()) for job in jobs if job.notify)
-
-
 def test_the_sample_logs_cover_every_new_field_and_reason_of_a_row(meta_rows):
     steps = steps_of(SAMPLE)
     rows = pending_rows(steps)
@@ -131,20 +92,6 @@ def test_the_sample_logs_cover_every_new_field_and_reason_of_a_row(meta_rows):
     assert any(REBOOTING in wake.run_ids for wake in values_in(meta_rows, WAKE, Wake))
     stored = "\n".join(text for _, texts in steps for text in texts)
     assert [reason for reason in REASONS if reason not in stored] == []
-
-
-def test_every_change_of_protocol_7_that_the_catalog_applies_has_a_sample_log():
-    """The other changes decide what an agent proposes or accepts."""
-    changes = {name for name, protocol in vars(Change).items() if protocol == 7}
-    assert changes - EFFECTS.keys() == {"OWN_USER", "RENEWED_DEVICES", "USAGE", "WARNINGS"}
-
-
-@pytest.mark.parametrize("change", EFFECTS)
-def test_a_sample_log_produces_other_rows_without_a_change_of_protocol_7(change, monkeypatch):
-    """So the replay in `test_samples.py` fails if a later build loses this effect."""
-    steps = logs_of(SAMPLE)[EFFECTS[change]]
-    monkeypatch.setattr(Change, change, 8)
-    assert any(rows != stored for rows, (_, stored) in zip(replay(decoded(steps), State()), steps, strict=True))
 
 
 def test_the_rows_of_open_runs_lose_no_field(meta_rows):

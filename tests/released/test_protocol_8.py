@@ -12,16 +12,13 @@ import msgspec
 import pytest
 
 from meshcron.core.catalog.state.notice_queues import WAITING, QueuedNotice
-from meshcron.core.catalog.state.state import State
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.domain.health import Health, Problem
-from meshcron.domain.model import Job, Spec, Status, is_backfill_run
+from meshcron.domain.model import Spec, Status, is_backfill_run
 from meshcron.domain.notices import Notice
 from meshcron.domain.run_variables import PARENT_NODES, given, time_of
-from meshcron.formats import entries
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.protocol import Change
 from meshcron.formats.rows import HEALTH
 from meshcron.store.tables import Tables
 from meshcron.text.times import instant_text
@@ -32,16 +29,12 @@ from tests.released.sample import (
     THURSDAY,
     TUESDAY,
     WEDNESDAY,
-    added_by,
-    decoded,
     load,
     logs_of,
     meta_rows_of,
     pending_rows,
-    replay,
     sample_of,
     set_fields,
-    steps_of,
     values_in,
 )
 from tests.released.upgraded import known_part, stopped_agents, upgraded
@@ -56,9 +49,6 @@ STORED_FIELDS = {
     WaitingRun: "boot_waits_us",
 }
 """The fields that 0.5.0 added to the rows of the catalog."""
-
-EFFECTS = {"CHILDREN_AFTER_BOOT": "child_after_boot", "RERUNS": "backfills"}
-"""Each change of protocol 8, and a log that depends on it."""
 
 
 @pytest.fixture(scope="module")
@@ -82,18 +72,8 @@ def summary(run):
     return instant_text(time_of(run)), is_backfill_run(run.run_id), given(run.env)
 
 
-def test_the_sample_logs_cover_every_entry_field_that_protocol_8_added():
-    log = decoded(steps_of(SAMPLE))
-    jobs = [one.job for one in log if isinstance(one, entries.JobPut)]
-    problems = [problem for one in log if isinstance(one, entries.ProblemsDerived) for _, problem in one.items]
-    kinds, added = added_by(8)
-    assert kinds == set()
-    assert {(Job, "inherit_parameters"), (entries.Queued, "backfill")} <= added
-    assert added - set_fields([*log, *jobs, *problems]) == set()
-
-
 def test_the_sample_logs_cover_every_new_field_and_reason_of_a_row():
-    steps = [step for name in ("agents", *EFFECTS.values()) for step in logs_of(SAMPLE)[name]]
+    steps = [step for name in ("agents", "child_after_boot", "backfills") for step in logs_of(SAMPLE)[name]]
     rows, meta_rows = pending_rows(steps), meta_rows_of(steps)
     pending = [value_of(row) for row in rows]
     assert [row_of(value) for value in pending] == rows
@@ -107,18 +87,6 @@ def test_the_sample_logs_cover_every_new_field_and_reason_of_a_row():
     assert {one.kind for one in waiting if one.is_backfill} >= {"child", "queued", "retry", "turn"}
     assert {one.reason for one in waiting if one.boot_waits_us} == {"", "waiting for lock nas"}
     assert any("backfill does not start a job with several parents" in text for _, texts in steps for text in texts)
-
-
-def test_every_change_of_protocol_8_has_a_sample_log():
-    assert {name for name, protocol in vars(Change).items() if protocol == 8} == EFFECTS.keys()
-
-
-@pytest.mark.parametrize("change", EFFECTS)
-def test_a_sample_log_produces_other_rows_without_a_change_of_protocol_8(change, monkeypatch):
-    """So the replay in `test_samples.py` fails if a later build loses this effect."""
-    steps = logs_of(SAMPLE)[EFFECTS[change]]
-    monkeypatch.setattr(Change, change, 9)
-    assert any(rows != stored for rows, (_, stored) in zip(replay(decoded(steps), State()), steps, strict=True))
 
 
 def test_the_runs_and_skips_of_a_child_keep_the_time_and_the_parameter_of_its_parent(unpacked):

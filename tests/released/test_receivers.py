@@ -1,101 +1,53 @@
-"""Receivers that release 8034c91 stored in plain text keep working after an upgrade, which erases the plain credentials
-from disk."""
+"""Release 8034c91 stored the credentials of receivers in plain text. An upgrade encrypts them, and erases that text."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from meshcron.net.keys import SECRET_BYTES, ClusterKey
-from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
-from tests.integration.notify.loopback import Hook, Mailbox
-from tests.released.releases import R_8034C91, OldAgent
+from meshcron.runtime.credentials import new_key, write_private
+from tests.integration.agent.real_agent import wait_for
+from tests.released.releases import R_8034C91
+from tests.released.upgraded import WAIT_SECONDS, UpgradedAgent, known_part, stopped_agents
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)]
-
-TOKEN = f"hunter2-{os.urandom(8).hex()}"
-LOCAL = ("--notify-local", "127.0.0.1")
+CREDENTIALS = (b"throw-away mail password", b"whsec_dGhyb3ctYXdheSBzaWduaW5nIGtleQ==", b"hook.example.org/throw-away")
 
 
-@pytest.fixture
-def cluster(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
-    """Two current agents and one of the release. The agent `two` forms the cluster, so it leads."""
-    real = RealCluster(tmp_path / "mixed", ["old", "two", "three"])
-    real.agents[0] = OldAgent(real.directory / "old", real.key_file, old_build, *LOCAL)
-    for agent in real.agents[1:]:
-        agent.flags = (*agent.flags, *LOCAL)
-    try:
-        real["two"].start()
-        wait_for(lambda: real["two"].leader_name, "a cluster")
-        real["three"].spawn()
-        real["old"].start()
-        real.heal(3, FORM_SECONDS)
-        yield real
-    finally:
-        real.close()
-
-
-def files_with_token(cluster: RealCluster) -> list[str]:
-    """The files of all agents that hold the token, including their logs."""
-    found = []
-    for path in cluster.directory.rglob("*"):
-        try:
-            if path.is_file() and TOKEN.encode() in path.read_bytes():
-                found.append(str(path.relative_to(cluster.directory)))
-        except FileNotFoundError:  # a temporary file
-            continue
+def plain_credentials(agent: UpgradedAgent) -> set[bytes]:
+    """The credentials that are in any file of the data directory."""
+    found = set()
+    for path in agent.directory.rglob("*"):
+        with suppress(FileNotFoundError):  # a temporary file
+            content = path.read_bytes() if path.is_file() else b""
+            found |= {one for one in CREDENTIALS if one in content}
     return found
 
 
-def run(agent: RealAgent, *args: str | Path) -> str:
-    """Run a command that must succeed, and return its stderr."""
-    done = meshcron(*args, "--data-dir", agent.directory)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stderr
+def start(agent: UpgradedAgent) -> None:
+    agent.start()
+    wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent", WAIT_SECONDS)
 
 
-@pytest.mark.named
-def test_an_upgrade_erases_plain_credentials_and_receivers_keep_working(cluster: RealCluster, tmp_path: Path) -> None:
-    """Receivers that are added in a mixed-version cluster are stored unencrypted. After the last agent is upgraded, no
-    file contains their credentials, and they still work after a key rotation."""
-    with Hook() as hook, Mailbox(password=TOKEN) as box:
-        old, url = cluster["old"], f"{hook.url}/{TOKEN}"
-        assert "stored unencrypted" in run(cluster["two"], "notify", "add", "chat", url)
-        for name, agent in (("a", old), ("b", cluster["three"])):
-            assert "it has no machine alerts" in run(agent, "notify", "add", name, url)
-            assert old.call("DELETE", f"/v1/notify/{name}")["on"] == ["failure", "recovery", "missed"]
-        refused = meshcron("notify", "add", "c", "root", "--on", "machine_down", "--data-dir", cluster["two"].directory)
-        assert "needs a newer version of meshcron on old" in refused.stderr
-        mail = {"to": "ops@example.org", "server": f"smtp://ops@127.0.0.1:{box.port}", "password": TOKEN}
-        old.call("PUT", "/v1/notify/mail", mail)
-        old.call("PUT", "/v1/notify/gone", {"to": url, "template": f'"{TOKEN}"'})
-        assert old.client("DELETE", "/v1/notify/gone", headers={"Idempotency-Key": "rm"}).status == 200
-        assert old.call("POST", "/v1/notify/chat/test")["status"] == "ok"
-        assert {path.partition("/")[0] for path in files_with_token(cluster)} == {"old", "two", "three"}
+@pytest.mark.slow
+def test_an_upgrade_erases_plain_credentials_and_the_receivers_survive_a_key_rotation(tmp_path: Path) -> None:
+    with stopped_agents(R_8034C91, tmp_path, "data") as [agent]:
+        assert plain_credentials(agent) == set(CREDENTIALS)
+        start(agent)
+        wait_for(lambda: not plain_credentials(agent), "the erasure of the credentials", WAIT_SECONDS)
 
-        old.stop()
-        cluster.agents[0] = MeshAgent(old.directory, cluster.key_file, *LOCAL)
-        cluster.heal()
-        wait_for(lambda: "warnings" not in cluster.leader.call("PUT", "/v1/notify/new", {"to": url}), "protocol 4")
-        cluster.leader.call("DELETE", "/v1/notify/new")
-        wait_for(lambda: not files_with_token(cluster), "the erasure of the credentials")
+        key = new_key()
+        write_private(tmp_path / "new.key", key.text + "\n")
+        done = agent.run_command("key", "rotate", "--file", tmp_path / "new.key", "--yes")
+        assert done.returncode == 0, done
+        agent.kill()
+        (tmp_path / "new.key").replace(tmp_path / "cluster.key")
+        start(agent)
 
-        new_key = tmp_path / "new.key"
-        new_key.touch(mode=0o600)
-        new_key.write_text(ClusterKey(os.urandom(SECRET_BYTES)).text + "\n")
-        run(cluster.leader, "key", "rotate", "--file", new_key)
-        for agent in cluster.agents:
-            agent.kill()
-        cluster.key_file.write_text(new_key.read_text())
-        cluster.start(voters=3)
-
-        hook.requests.clear()
-        cluster.leader.add("backup", "exit 1", tags={"role": "db"})
-        cluster.leader.call("POST", "/v1/jobs/backup/run")
-        assert hook.wait(1)[0].path.endswith(TOKEN)
-        assert "backup" in box.wait(1)[0]["Subject"]
-        assert (files_with_token(cluster), list(cluster.directory.glob("*/set-aside*"))) == ([], [])
+        receivers, recorded = agent.call("GET", "/v1/notify"), R_8034C91.responses["notify"]
+        assert agent.call("GET", "/v1/")["mesh"]["fingerprint"] == key.fingerprint
+        assert known_part(receivers, recorded) == recorded
+        assert [one["name"] for one in receivers if "warnings" in one] == [], "credentials cannot be decrypted"
+        assert plain_credentials(agent) == set()
+        assert [one for one in CREDENTIALS if one.decode() in agent.log] == []

@@ -1,63 +1,139 @@
-"""A home cluster that runs an earlier release is upgraded machine by machine, while two jobs run every second."""
+"""A cluster of the last release is upgraded machine by machine, while two jobs run every second or before any job."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
-from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster, Watch
-from tests.released.releases import R_AF03D821, OldAgent, Release, releases_since
+from meshcron.formats.protocol import FIRST, OLDEST, PROTOCOL
+from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, MeshAgent, RealCluster, Watch
+from tests.released.releases import LAST_RELEASE, OldAgent
+from tests.released.replicas import assert_no_replica_diverged
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", releases_since(R_AF03D821), indirect=True, ids=str)]
+pytestmark = pytest.mark.slow
 
 SLEEPERS = ("nas", "laptop")
 
 
-@pytest.fixture
-def home(tmp_path: Path, release: Release, old_build: dict[str, str]) -> Iterator[RealCluster]:
-    """Three agents of the release. The NAS founds the cluster, although it has `sometimes_offline`, like the laptop.
-
-    In af03d821 all three vote. In later releases only one does: first the NAS, then the server.
-    """
-    with closing(RealCluster(tmp_path / "home", ["server", *SLEEPERS])) as real:
-        real.agents = [
-            OldAgent(one.directory, real.key_file, old_build, *["--sometimes-offline"] * (one.name in SLEEPERS))
-            for one in real.agents
-        ]
-        real["nas"].start()
-        wait_for(lambda: real["nas"].leader_name, "a cluster", FORM_SECONDS)
-        real.heal(3 if release == R_AF03D821 else 1, FORM_SECONDS)
-        real.leader.add("private", umask="027")  # raises the protocol to that of the release
+@contextmanager
+def old_cluster(
+    directory: Path, old_build: dict[str, str], flags: Mapping[str, list[str]], *, voters: int
+) -> Iterator[RealCluster]:
+    """Agents of the release with the timers of the tests. `flags` has their names. The first one founds the cluster."""
+    build = old_build | {"PYTHONPATH": f"{old_build['PYTHONPATH']}:{ROOT}"}
+    with closing(RealCluster(directory, list(flags))) as real:
+        real.agents = [OldAgent(one.directory, real.key_file, build, *flags[one.name]) for one in real.agents]
+        for agent in real.agents:
+            agent.module = SHORT_TIMERS
+        founder = real.agents[0]
+        founder.start()
+        wait_for(lambda: founder.leader_name, "a cluster", FORM_SECONDS)
+        real.heal(voters, FORM_SECONDS)
         yield real
 
 
-def upgrade(home: RealCluster, watch: Watch, name: str) -> None:
+@pytest.fixture
+def servers(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
+    """Three voters of the release."""
+    with old_cluster(tmp_path / "servers", old_build, {"one": [], "two": [], "three": []}, voters=3) as real:
+        yield real
+
+
+@pytest.fixture
+def home(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
+    """Three agents of the release with one vote. The NAS founds the cluster, although it may sleep, like the laptop."""
+    flags = {name: ["--sometimes-offline"] for name in SLEEPERS} | {"server": []}
+    with old_cluster(tmp_path / "home", old_build, flags, voters=1) as real:
+        yield real
+
+
+def upgrade(cluster: RealCluster, name: str, *flags: str) -> None:
     """Stop the old agent gracefully, and start the current build with the same data and settings."""
-    old = home[name]
-    new = MeshAgent(old.directory, home.key_file, *old.flags)
+    old = cluster[name]
+    new = MeshAgent(old.directory, cluster.key_file, *old.flags, *flags)
     new.module = "tests.soon_raised"
-    watch.away(old)
     assert old.stop() == 0
-    home.agents[home.agents.index(old)] = new
-    new.start()
-    wait_for(lambda: home.is_one(3) or home.is_one(1), f"the return of {name}", FORM_SECONDS)
-    watch.back(new)
+    cluster.agents[cluster.agents.index(old)] = new
+    cluster.heal(seconds=FORM_SECONDS)
+
+
+def upgrade_under_jobs(cluster: RealCluster, watch: Watch, name: str, *flags: str) -> None:
+    watch.away(cluster[name])
+    upgrade(cluster, name, *flags)
+    watch.back(cluster[name])
     watch.wait_for_more(5)
+
+
+def wait_for_protocol(cluster: RealCluster, protocol: int) -> None:
+    wait_for(lambda: {one.mesh["protocol"] for one in cluster.agents} == {protocol}, "the protocol", FORM_SECONDS)
+
+
+def wait_for_leader(cluster: RealCluster, name: str) -> None:
+    """Wait until an agent with a higher priority leads."""
+    wait_for(lambda: {one.leader_name for one in cluster.agents} == {name}, f"the lead of {name}", FORM_SECONDS)
+
+
+@pytest.mark.parametrize("leader_is", ["last", pytest.param("first", marks=pytest.mark.named)])
+def test_a_rolling_upgrade_under_jobs_runs_each_tick_once(servers: RealCluster, leader_is: str) -> None:
+    """A leader that is upgraded first leads again, so each build leads followers of the other in one of the cases."""
+    watch = Watch(servers, "upgrade")
+    watch.begin()
+    wait_for_protocol(servers, LAST_RELEASE.protocol)
+    leader, followers = servers.leader.name, [one.name for one in servers.followers]
+    if leader_is == "first":
+        upgrade_under_jobs(servers, watch, leader, "--priority", "200")
+        wait_for_leader(servers, leader)
+    for name in followers:
+        upgrade_under_jobs(servers, watch, name)
+    assert servers.leader.name == leader
+    if leader_is == "last":
+        upgrade_under_jobs(servers, watch, leader)
+    wait_for_protocol(servers, PROTOCOL)
+    watch.end()
+    assert_no_replica_diverged(servers)
+
+
+@pytest.mark.parametrize("leader_is", [pytest.param("last", marks=pytest.mark.named), "first"])
+def test_a_rolling_upgrade_without_jobs_raises_the_protocol_under_the_first_new_leader(
+    servers: RealCluster, leader_is: str
+) -> None:
+    """0.9.0 stays at the first protocol until it has a job. So an old leader writes entries whose rules the upgraded
+    followers lack, and a new leader raises the protocol of old followers."""
+    assert servers.leader.mesh["protocol"] == FIRST
+    leader, followers = servers.leader.name, [one.name for one in servers.followers]
+    if leader_is == "first":
+        upgrade(servers, leader, "--priority", "200")
+        wait_for_leader(servers, leader)
+    for name in followers:
+        wait_for_protocol(servers, OLDEST if leader_is == "first" else FIRST)
+        upgrade(servers, name)
+        servers[name].call("POST", "/v1/tokens", {"name": f"through-{name}", "role": "viewer"})
+    assert servers.leader.name == leader
+    if leader_is == "last":
+        upgrade(servers, leader)
+    wait_for_protocol(servers, OLDEST)
+
+    watch = Watch(servers, "upgraded")
+    watch.begin()
+    wait_for_protocol(servers, PROTOCOL)
+    watch.end()
+    assert_no_replica_diverged(servers)
+    assert {f"through-{name}" for name in followers} <= {
+        one["name"] for one in servers.leader.call("GET", "/v1/tokens")
+    }
 
 
 def voters(agent: MeshAgent) -> list[str]:
     return [one["Name"] for one in agent.members if one["voter"]]
 
 
+@pytest.mark.named
 @pytest.mark.parametrize("order", [("server", "laptop", "nas"), ("nas", "laptop", "server")], ids="-".join)
-def test_48_a_rolling_upgrade_of_a_home_cluster_loses_no_run(
-    home: RealCluster, release: Release, order: tuple[str, ...]
-) -> None:
+def test_48_a_rolling_upgrade_of_a_home_cluster_loses_no_run(home: RealCluster, order: tuple[str, ...]) -> None:
     """A server and two machines that may sleep are upgraded one by one. Jobs keep running, except on the machine that
     is restarting. Afterwards the server is the only voter, and runs jobs while the other two are off."""
     watch, server = Watch(home, "upgrade"), "server"
@@ -65,11 +141,11 @@ def test_48_a_rolling_upgrade_of_a_home_cluster_loses_no_run(
     for job in ("single", "everywhere"):  # by default, ticks are merged if the only voter needs over 10 s to restart
         home.leader.call("PATCH", f"/v1/jobs/{job}-upgrade", {"catch_up": "all"})
     watch.wait_for_more(2)
-    assert home.leader.mesh["protocol"] == release.protocol
+    assert home.leader.mesh["protocol"] == LAST_RELEASE.protocol
     for name in order:
-        upgrade(home, watch, name)
+        upgrade_under_jobs(home, watch, name)
     wait_for(lambda: all(voters(one) == [server] for one in home.agents), "the votes on the server", FORM_SECONDS)
-    wait_for(lambda: all(one.mesh["protocol"] == UNASKED for one in home.agents), "the raised protocol", FORM_SECONDS)
+    wait_for_protocol(home, PROTOCOL)
 
     home.heal(voters=1)
     for name in SLEEPERS:
@@ -80,4 +156,4 @@ def test_48_a_rolling_upgrade_of_a_home_cluster_loses_no_run(
 
     excused = watch.end().excused
     assert [line for line in excused if not (line.startswith("everywhere") and "recorded as skipped" in line)] == []
-    assert list(home.directory.glob("*/set-aside*")) == []
+    assert_no_replica_diverged(home)

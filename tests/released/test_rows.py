@@ -1,4 +1,4 @@
-"""Each log entry produces the same rows as in a release. Otherwise the replicas of a mixed cluster would diverge."""
+"""Each log entry produces the same rows as in the last release, or a mixed cluster would diverge."""
 
 from __future__ import annotations
 
@@ -20,11 +20,8 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.domain.model import Job
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import FIRST, JOB_FIELDS, PROTOCOL_SCHEMA
+from meshcron.formats.protocol import NEW_FIELDS, OLDEST, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.releases import R_3BABC4DC, R_AF03D821, Release, long_test_with, releases_since
-from tests.released.sample import replay
-from tests.released.scenes import taken_name
 from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
@@ -40,27 +37,21 @@ STEPS = 40
 PROGRAM = Path(__file__).with_name("old_rows.py")
 
 
-def current_rows(released: list[list[str]]) -> list[list[str]]:
-    """The rows of a release with today's class names. Class names are not stored, so they may change."""
-    return sorted([{"OwedRow": "PendingRow"}.get(name, name), row] for name, row in released)
-
-
 class OldBook(Book):
-    """Applies only the entries that exist in `protocol`, and records the rows of each. It begins at `first`."""
+    """Applies only the entries that the last release knows, and records the rows of each."""
 
-    def __init__(self, protocol: int, first: int) -> None:
-        self._protocol = protocol
+    def __init__(self) -> None:
         self.bodies: list[str] = []
         self.down = 0
         """The number of entries that name offline machines."""
         self.produced: list[list[list[str]]] = []
-        super().__init__(members=2, protocol=first)
+        super().__init__(members=2, protocol=OLDEST)
 
     def apply(self, entry: Entry) -> Applied:
-        if isinstance(entry, entries.JobPut):  # reset the later fields; dropping the entry would leave hardly any job
-            plain = {name: getattr(PLAIN, name) for name, since in JOB_FIELDS.items() if since > self._protocol}
+        if isinstance(entry, entries.JobPut):  # reset the new fields; dropping the entry would leave hardly any job
+            plain = {name: getattr(PLAIN, name) for name in NEW_FIELDS[Job]}
             entry = replace(entry, job=replace(entry.job, **plain))
-        if protocol_of(entry) > self._protocol:
+        if PROTOCOL_SCHEMA.is_new(entry) or (isinstance(entry, entries.ProtocolVersion) and entry.protocol > OLDEST):
             return Applied()
         applied = super().apply(entry)
         self.down += isinstance(entry, entries.Intents) and any(item.down for item in entry.items)
@@ -96,53 +87,30 @@ def encoded(rows) -> list[list[str]]:
     return sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in rows)
 
 
-def protocol_of(entry: Entry) -> int:
-    """The first protocol in which a leader writes this entry."""
-    if isinstance(entry, entries.ProtocolVersion):
-        return entry.protocol
-    if isinstance(entry, entries.Queued) and entry.kind == "lock":
-        return JOB_FIELDS["lock"]
-    return PROTOCOL_SCHEMA.needs(entry)
-
-
 @pytest.mark.slow
-def test_each_log_entry_produces_the_same_rows_as_in_the_release(release: Release, old_build: dict[str, str]) -> None:
+def test_each_log_entry_produces_the_same_rows_as_in_the_release(old_build: dict[str, str]) -> None:
     """The current build and the release apply the same random logs, which include offline machines and executions that
     never started."""
-    books = [OldBook(release.protocol, first) for first in (FIRST, release.protocol) for _ in range(LOGS // 2)]
+    books = [OldBook() for _ in range(LOGS)]
     for seed, book in enumerate(books):
         SeededLog(seed, book).write(STEPS)
-    compare(books, release, old_build)
+    compare(books, old_build)
     assert sum(book.down for book in books) > LOGS / 10, "hardly any machine is offline in these logs"
 
 
 @pytest.mark.slow
-@long_test_with(releases_since(R_AF03D821))
-def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(release, old_build):
+def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(old_build):
     """Simulated clusters produce logs in which runs wait for conditions, locks, parent jobs and other machines. The
-    current build and a released build each apply these logs, and must store the same rows."""
-    logs = [SimulatedLog(log_at_protocol(seed, release.protocol)) for seed in range(SIMULATED_LOGS)]
-    compare(logs, release, old_build)
+    current build and the release each apply these logs, and must store the same rows."""
+    logs = [SimulatedLog(log_at_protocol(seed, OLDEST)) for seed in range(SIMULATED_LOGS)]
+    compare(logs, old_build)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("release", [R_3BABC4DC], indirect=True, ids=str)
-@pytest.mark.parametrize("is_voter", [False, True], ids=["worker", "voter"])
-def test_a_taken_name_with_waiting_runs_produces_the_same_rows_as_in_the_release(release, old_build, is_voter):
-    """Nothing is inherited until the cluster uses protocol 9."""
-    log, state = taken_name(release.protocol, is_voter=is_voter), State()
-    [taken] = (at for at, one in enumerate(log) if isinstance(one, entries.MemberPut) and one.replaces >= 0)
-    list(replay(log[:taken], state))
-    waiting = state.waiting_on(state.members[log[taken].replaces].node_id)
-    assert (state.protocol, sorted(one.catches_up for one in waiting)) == (release.protocol, [False, True])
-    compare([SimulatedLog(log)], release, old_build)
-
-
-def compare(books, release, old_build):
+def compare(books, old_build):
     logs = "".join(json.dumps(book.bodies) + "\n" for book in books)
-    command, variables = [sys.executable, str(PROGRAM), *release.catalog_modules], environment(**old_build)
+    command, variables = [sys.executable, str(PROGRAM)], environment(**old_build)
     done = subprocess.run(command, input=logs, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     for book, line in zip(books, done.stdout.splitlines(), strict=True):
         for body, ours, theirs in zip(book.bodies, book.produced, json.loads(line), strict=True):
-            assert ours == current_rows(theirs), f"{body} produces different rows"
+            assert ours == theirs, f"{body} produces different rows"

@@ -1,4 +1,4 @@
-"""Jobs that an agent of a release has started end with their output and exit code under the current build."""
+"""Jobs that an agent of the last release has started end with their output and exit code under the current build."""
 
 from __future__ import annotations
 
@@ -13,13 +13,8 @@ from typing import Any
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent, until_there, wait_for
-from tests.released.releases import CI_RELEASE, R_47544F77, long_test_with, releases_since
 
-# 0.3.0 cuts a long output differently from later releases.
-pytestmark = [
-    pytest.mark.slow,
-    long_test_with([R_47544F77, *releases_since(CI_RELEASE)], in_ci=[R_47544F77, CI_RELEASE]),
-]
+pytestmark = pytest.mark.slow
 
 OUTPUT_MAX = 64 * 1024
 

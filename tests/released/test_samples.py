@@ -1,4 +1,4 @@
-"""The current build reads the samples of each version, and their log entries keep their effect."""
+"""The current build reads the samples of each version, and the log entries of the newest keep their effect."""
 
 from __future__ import annotations
 
@@ -12,17 +12,19 @@ import pytest
 
 from meshcron import systemd
 from meshcron.cli.machine.boot import control
+from meshcron.core.catalog.state.state import State
 from meshcron.core.runner.when_idle import WhenIdle
 from meshcron.core.standalone.holds import Mark
 from meshcron.formats import entries
 from meshcron.formats.messages import Definition, IdleState, Report
+from meshcron.formats.protocol import is_outdated
 from meshcron.formats.rows import StandaloneRow
 from meshcron.runtime.processes.container import inside
 from meshcron.runtime.processes.host.table import ProcessStat
 from meshcron.runtime.recovery import marker
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
-from tests.released.sample import FLAGS, SECRET_OUTPUT, decoded, effects, load, logs_of, sample_of, served_certificate
+from tests.released.sample import FLAGS, SECRET_OUTPUT, decoded, load, logs_of, replay, sample_of, served_certificate
 from tests.released.upgraded import device_status, known_part, stopped_agents, upgraded
 from tests.released.versions import protocol_of, recorded_versions
 
@@ -49,13 +51,30 @@ def unpacked(sample, tmp_path_factory):
     return directory
 
 
-def test_each_log_entry_is_encoded_and_applied_as_in_its_release(sample):
-    """Replicas compare the rows that they compute from the log. In a mixed-version cluster, this build must therefore
-    compute the same rows as the release."""
+def test_each_log_entry_is_decoded_and_encoded_as_in_its_release(sample):
     for name, steps in logs_of(sample).items():
-        log = decoded(steps)
-        for index, (entry, rows, step) in enumerate(zip(log, effects(log)[1], steps, strict=True), 1):
-            assert [entries.encode(entry).decode(), rows] == step, f"entry {index} of {name}"
+        for index, (entry, (body, _)) in enumerate(zip(decoded(steps), steps, strict=True), 1):
+            assert entries.encode(entry).decode() == body, f"entry {index} of {name}"
+
+
+def test_each_log_entry_of_the_newest_version_is_applied_as_in_its_release():
+    """The replicas of a mixed cluster must compute the same rows, once it has reached OLDEST.
+
+    `test_replay.py` covers the entries before that, and the logs that have jobs by then.
+    """
+    left_out = set()
+    for name, steps in logs_of(recorded_versions()[-1]).items():
+        state = State()
+        applied = replay(decoded(steps), state)
+        for index, (_, recorded) in enumerate(steps, 1):
+            if not is_outdated(state.protocol):
+                assert next(applied) == recorded, f"entry {index} of {name}"
+            elif state.jobs:
+                left_out.add(name)
+                break
+            else:
+                next(applied)
+    assert left_out <= {"upgrade", "open_runs"}
 
 
 def test_the_rows_that_a_release_stored_for_standalone_jobs_lose_no_field(unpacked):

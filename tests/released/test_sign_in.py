@@ -1,5 +1,5 @@
-"""Sign-in links with a role, used on real agents under a leader of 0.2.0, under a current leader, and without
-a leader."""
+"""Sign-in links with a role, used on real agents under a leader of the last release, under a current leader, and
+without a leader."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster, until_another_leads
-from tests.released.releases import R_4B78B09E
 from tests.released.test_cluster import mixed
 from tests.unit.web.conftest import Browser
 from tests.unit.web.pages.test_login import PAGE, signed_in
 
 __all__ = ["mixed"]
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)]
+pytestmark = pytest.mark.named
 
 
 def role_link(agent: MeshAgent) -> str:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import time
+import zoneinfo
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
@@ -63,7 +64,8 @@ class UpgradedAgent(RealAgent):
         self.namespace = namespace
 
     def start(self, *flags: str, **variables: str) -> None:
-        """Start the agent with the shifted clock, and with stand-ins for the container engines."""
+        """Start the agent with the shifted clock, the time zones of the archive, and stand-ins for the container
+        engines."""
         super().start(*flags, **variables, **self._variables)
 
     def run_command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -74,7 +76,11 @@ class UpgradedAgent(RealAgent):
 
     @property
     def _variables(self) -> dict[str, str]:
-        return {"PYTHONPATH": f"{self.unpacked}:{ROOT}", "PATH": f"{self.unpacked}/bin:{os.environ['PATH']}"}
+        return {
+            "PYTHONPATH": f"{self.unpacked}:{ROOT}",
+            "PATH": f"{self.unpacked}/bin:{os.environ['PATH']}",
+            "PYTHONTZPATH": ":".join([f"{self.unpacked}/zones", *zoneinfo.TZPATH]),
+        }
 
     @property
     def client(self) -> Client:
@@ -131,6 +137,12 @@ def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[l
                     agent.kill()
 
 
+def recorded_export(unpacked: Path) -> Any:
+    """The response to `/v1/export` that the archive records. Up to 0.8.0, its file is `jobs.json`."""
+    file = unpacked / "export.json"
+    return json.loads((file if file.exists() else unpacked / "jobs.json").read_bytes())
+
+
 def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
     """Assert that these jobs have the health that the archive records in `health.json`."""
     recorded = json.loads((agent.unpacked / "health.json").read_bytes())
@@ -170,6 +182,19 @@ def assert_rounds_are_kept(agent: UpgradedAgent) -> None:
     recorded = json.loads((agent.unpacked / "times.json").read_bytes())
     times = agent.call("GET", "/v1/jobs/dump/times?since=2026-05-31T00:00:00Z&until=2026-06-04T00:00:00Z")
     assert known_part(times, recorded) == recorded
+
+
+def assert_defaults_are_kept(agent: UpgradedAgent) -> None:
+    """Assert that the jobs in the data of 07eb1c5e, which omit the defaults of that release, keep their meaning: their
+    settings, their scheduled times in UTC, and the order of their parents."""
+    recorded = json.loads((agent.unpacked / "jobs.json").read_bytes())
+    keys = ("timezone", "tags", "concurrency", "umask", "pairing")
+    for name, job in recorded.items():
+        current = agent.call("GET", f"/v1/jobs/{name}")
+        assert [current.get(key) for key in keys] == [job.get(key) for key in keys], name
+    times = json.loads((agent.unpacked / "times.json").read_bytes())
+    period = "since=2026-06-01T00:00:00Z&until=2026-06-08T00:00:00Z"
+    assert known_part({name: agent.call("GET", f"/v1/jobs/{name}/times?{period}") for name in times}, times) == times
 
 
 def successful_times(agent: UpgradedAgent, name: str) -> list[str]:
