@@ -183,7 +183,8 @@ def test_the_on_lost_rerun_setting_does_not_repeat_failed_or_skipped_runs() -> N
         world.hold = None
         world.release()
         world.run_for(3)
-    assert [(one.status, one.reason) for one in runs_of(world, uid)[2:]] == [(Status.SKIPPED, "late")]
+    late = [(one.status, one.reason) for one in runs_of(world, uid)[2:]]
+    assert late == [(Status.SKIPPED, "late")], "a skipped run is repeated"
     at_end(world)
 
 

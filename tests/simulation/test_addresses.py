@@ -85,6 +85,7 @@ def test_the_member_list_is_sent_again_if_a_restarted_member_did_not_receive_it(
     world = Cluster(21)
     first = add_without_mdns(world, 4)[0]
     start_all(world)
+    world.run_for(3)  # a member that has missed a membership change would get the list for that reason
     first.crash()
     world.run_for(0.5)
     world.tap = lambda _host, effect: isinstance(effect, Send) and isinstance(effect.message, messages.RosterNews)
