@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from meshcron.formats.protocol import OLDEST
+
 SCRIPT = Path(__file__).parents[2] / "scripts/upgrade-rolling"
 NAMES = ("a", "b", "c")
 
@@ -30,9 +32,17 @@ View = dict[str, Any]
 
 def view(name: str, version: str = "old") -> View:
     """The fields of `status --json` and `members --json` that the script reads. The leader is a."""
-    mesh = {"cluster": "x", "leader": "a", "voters": 3, "applied_index": 9, "started_at": version}
+    mesh = {
+        "cluster": "x",
+        "leader": "a",
+        "voters": 3,
+        "applied_index": 9,
+        "started_at": version,
+        "job_protocol": OLDEST,
+    }
     members = [{"Name": one, "id": one, "Status": 1, "voter": True, "version": ""} for one in NAMES]
-    return {"agent": {"name": name, "version": version}, "mesh": mesh, "ready": True, "members": members}
+    agent = {"name": name, "version": version, "protocol": OLDEST}
+    return {"agent": agent, "mesh": mesh, "ready": True, "members": members}
 
 
 def save(file: Path, seen: View) -> None:
@@ -106,3 +116,40 @@ def test_a_rolling_upgrade_stops_if_the_first_upgraded_machine_is_unhealthy(
     assert why in done.stderr
     assert "Warning: not listed, so not upgraded: c\n" in done.stderr
     assert "Not finished: b a." in done.stderr
+
+
+REMEDY = "Stop the agents on all machines, upgrade each machine, and then start all agents (docs/upgrading.md)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reported", [{}, {"protocol": OLDEST - 1}], ids=["no protocol", "older protocol"])
+def test_a_rolling_upgrade_changes_no_machine_if_one_is_older_than_the_last_release(
+    hosts: Path, reported: View
+) -> None:
+    save(hosts / "c", view("c") | {"agent": {"name": "c", "version": "0.8.0"} | reported, "mesh": {}})
+    done = run(hosts, *NAMES)
+    assert (done.returncode, (hosts / "installed").read_text()) == (1, "")
+    assert done.stderr.endswith(f"too old for a rolling upgrade: c (0.8.0). {REMEDY}.\nNothing was changed.\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("protocol", "version", "named"),
+    [
+        (OLDEST - 1, "0.8.0", "c (0.8.0)"),
+        (OLDEST - 1, "", "c (version unknown)"),
+        (OLDEST - 1, "old", ""),
+        (OLDEST, "", ""),
+    ],
+)
+def test_a_machine_that_is_not_listed_prevents_a_rolling_upgrade_if_it_holds_the_protocol_back(
+    hosts: Path, protocol: int, version: str, named: str
+) -> None:
+    """A cluster also keeps its protocol for some minutes after an upgrade, although all machines are new enough."""
+    for name in "ab":
+        seen = view(name)
+        seen["mesh"]["job_protocol"], seen["members"][2]["version"] = protocol, version
+        save(hosts / name, seen)
+    done = run(hosts, "--dry-run", "a", "b")
+    assert done.returncode == bool(named)
+    assert (f"too old for a rolling upgrade: {named}. {REMEDY}" in done.stderr) == bool(named)
