@@ -219,7 +219,7 @@ class Client:
             offset = int(response.headers.get(OFFSET, offset + len(content)))
             yield content, offset
             _report_tail(response, on_tail)
-            if not content or response.headers.get(OVER) != "false":  # an older agent sends all, and no header
+            if not content or response.headers.get(OVER) != "false":
                 return
 
     @contextmanager

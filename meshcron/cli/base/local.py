@@ -64,13 +64,13 @@ class AgentRecord(NamedTuple):
     url: str = ""
     pid: int = 0
     fingerprint: str = ""
-    """The fingerprint of its cluster key; "" for an older agent."""
+    """The fingerprint of its cluster key."""
     key_from: str = ""
     """Where it found that key: a path, or a variable's name."""
     tls_sha256: str = ""
     """Fingerprint of the certificate of its API."""
     api_names: tuple[str, ...] = ()
-    """The names and addresses of its API; none = an older agent."""
+    """The names and addresses of its API."""
     absent: Mapping[str, str] = MappingProxyType({})
     """A warning for each configuration key whose address the agent waits for."""
 

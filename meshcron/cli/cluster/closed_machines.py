@@ -11,11 +11,8 @@ from meshcron.formats.api_constants import MEMBER_STATUS
 
 
 def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: Callable[[], Mapping[str, Any]]) -> None:
-    """`members` is the response of `GET /v1/members`, and `mesh` returns that field of `GET /v1/`.
-
-    An older agent reports no closed ports.
-    """
-    note = closed_note([member["Name"] for member in members if member.get("closed_ports")])
+    """`members` is the response of `GET /v1/members`, and `mesh` returns that field of `GET /v1/`."""
+    note = closed_note([member["Name"] for member in members if member["closed_ports"]])
     if not note:
         return
     screen.note(f"{note[0].upper()}{note[1:]}.")
@@ -24,5 +21,5 @@ def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: C
         for member in members
         if member["voter"] or (member["role"] != "worker" and MEMBER_STATUS.get(member["Status"]) == "alive")
     ]
-    if warning := lost_votes_warning(candidates, on_etcd=mesh().get("ledger") == "etcd"):
+    if warning := lost_votes_warning(candidates, on_etcd=mesh()["ledger"] == "etcd"):
         screen.warning(warning)

@@ -18,7 +18,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.job_options import named_zone
 from meshcron.domain.model import RESOURCE_BYTES_MAX
-from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
+from meshcron.domain.notices import FORMATS, RECEIVER_EVENTS
 from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.formats.api_constants import RECEIVER_KINDS
@@ -98,8 +98,6 @@ def add(
     path = url_path("notify", name) if replace else url_path("notify")
     created: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
     print_warnings(screen, created)
-    if body["machine_alerts"] and created["kind"] != "ping" and "machine_down" not in created["on"]:
-        screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
     events = ", ".join(created["on"]) or "daily summary only"
     screen.result(created, f'{"Saved" if replace else "Added"} receiver "{name}". Events: {events}.')
     if created["digest"]:

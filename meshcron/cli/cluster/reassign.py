@@ -79,7 +79,7 @@ def _move_pause(client: Client, screen: Screen, pauses: Mapping[str, Pause], old
     """If both names are paused, the later end applies."""
     ends = [pauses[name]["until"] for name in (old, new) if name in pauses]
     end = {"until": max(ends, key=lambda until: times.read(until) or 0)} if all(ends) else {}
-    is_drained = any(drain["machine"] == old for drain in client.get(url_path("pause")).get("drained", ()))
+    is_drained = any(drain["machine"] == old for drain in client.get(url_path("pause"))["drained"])
     drain = {"drain": True} if is_drained else {}
     client.call("POST", url_path("pause"), body={"tag": f"{HOST_TAG}={new}", **end, **drain})
     client.call("POST", url_path("unpause"), body={"tag": f"{HOST_TAG}={old}"})

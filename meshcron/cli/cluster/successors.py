@@ -33,10 +33,10 @@ def why_no_successor(others: Members, *, if_offline: str = "") -> str:
     if not online:
         names = ", ".join(sorted(member["Name"] for member in others))
         return f"no other machine is online to take over. Start {names}{if_offline}"
-    candidates = [member for member in online if member.get("role") != "worker"]
+    candidates = [member for member in online if member["role"] != "worker"]
     if not candidates:
         return "the other online machines are workers, so none can take over. Start or add a machine that may vote"
-    if all(member.get("closed_ports") for member in candidates):
+    if all(member["closed_ports"] for member in candidates):
         remedy = f"Allow inbound {tcp_ports(candidates[0]['closed_ports'])} on {candidates[0]['Name']}"
         return f"no other machine accepts connections, so none can take over. {remedy}"
     return ""
@@ -45,7 +45,7 @@ def why_no_successor(others: Members, *, if_offline: str = "") -> str:
 def warn_of_blocked_removal(screen: Screen, members: Members, removed: Collection[str] = ()) -> None:
     """Warn if the leader is leaving, and has no successor. Any other machine leaves its duties to the leader."""
     others = staying(members, removed)
-    leader = next((member for member in members if member.get("leader")), None)
+    leader = next((member for member in members if member["leader"]), None)
     if leader is None or leader in others:
         return
     if why := why_no_successor(others):

@@ -64,7 +64,7 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
         message = f"meshcron {installed} is installed, but the agent still runs {report.version}"
         yield Finding("versions", "warning", message, "restart the agent")
     versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
-    protocols = {machine.protocol for machine in report.machines if machine.version}  # an older agent reports 0 for all
+    protocols = {machine.protocol for machine in report.machines if machine.version}
     refused = [machine.name for machine in report.machines if machine.refused]
     yield from (from_text("versions", "problem", refused_warning(name)) for name in refused)
     if report.held_back:
@@ -72,7 +72,7 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
         yield found._replace(message=f"{found.message}. Versions: {versions}") if len(names) > 1 else found
     if refused or report.held_back:
         return
-    if len(names) > 1 and len(protocols) == 1 and all(protocols):
+    if len(names) > 1 and len(protocols) == 1:
         yield Finding("versions", "ok", f"the version numbers differ, but the protocol is the same: {versions}")
     elif len(names) > 1:
         remedy = "upgrade the older machines; new features are unavailable until then"
@@ -252,7 +252,7 @@ def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
         message = (
             f"sometimes offline, but still voting: {listed(sleeping)}. Only standalone jobs start without a majority"
         )
-        remedy = f"upgrade all machines, and keep them online for a minute. The votes then move to {listed(always_on)}"
+        remedy = f"keep all machines online for a minute. The votes then move to {listed(always_on)}"
         yield Finding("quorum", "warning", message, remedy)
 
 
@@ -269,7 +269,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
         receivers
         and not failing
         and len(candidates) == 1
-        and not any(receiver.get("kind") == "ping" for receiver in receivers)
+        and not any(receiver["kind"] == "ping" for receiver in receivers)
     ):
         message = (
             f"if {candidates[0].name} fails while no other machine is online, only an outside check can notify you"
@@ -293,8 +293,8 @@ def check_backup(client: Client, now_us: int) -> Iterator[Finding]:
     """Warn if the last backup is old or missing."""
     mesh = client.get(url_path(""), wait_for_leader=False)["mesh"]
     remedy = "meshcron backup FILE, and keep the file on another machine"
-    last_us = times.read(mesh.get("last_backup"))
-    if "last_backup" not in mesh or not mesh["applied_index"]:
+    last_us = times.read(mesh["last_backup"])
+    if not mesh["applied_index"]:
         yield Finding("backup", "not_checked", "this agent has no record of backups", "run this command on a voter")
     elif last_us is None:
         yield Finding("backup", "warning", "the cluster has never been backed up", remedy)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from http import HTTPStatus
 from pathlib import Path
 
 import click
@@ -103,8 +102,6 @@ class Examination:
         return Finding("agent", "not_checked", message, "upgrade and restart the agent")
 
     def _no_report(self, failure: Failure) -> Finding:
-        if isinstance(failure, ApiFailure) and failure.status == HTTPStatus.NOT_FOUND:
-            return self._other_version()
         if failure.exit_code == NOT_ALLOWED:
             self.incomplete = NOT_ALLOWED
             return Finding("agent", "not_checked", _reason(failure), "run this command as root, or use --token-file")

@@ -155,10 +155,9 @@ def _delete(client: Client, screen: Screen, pruned: Sequence[str], source: str, 
 def _warn_of_mistakes(screen: Screen, known: Mapping[str, FileJob], changes: Sequence[Job]) -> None:
     """Print the advice of the agent, with file and line. For unchanged jobs, only that on unmatched tags."""
     for change in changes:
-        from_older_agent = [{"field": "", "text": text, "remedy": ""} for text in change.get("warnings", ())]
-        for advice in change.get("advice", from_older_agent):
+        for advice in change.get("advice", ()):
             if change["action"] != "same" or advice["field"] == "tags":
-                show = screen.hint if advice.get("level") == "hint" else screen.warning
+                show = screen.hint if advice["level"] == "hint" else screen.warning
                 show(f"{known[change['name']].place(advice['field'])}: {change['name']}: {saved.advice_text(advice)}")
 
 

@@ -40,10 +40,7 @@ def changes(
     if revert:
         _revert(client, screen, given, dry_run=dry_run, yes=yes)
         return
-    try:
-        found = client.get(url_path("changes"), {"name": given, "count": count + 1})
-    except ApiFailure as error:
-        raise _explained(error) from None
+    found = client.get(url_path("changes"), {"name": given, "count": count + 1})
     if given and not found:
         get_job(client, given[0])
     screen.result(found[:count], lambda: _list(screen, found[:count]))
@@ -127,7 +124,5 @@ def _store(client: Client, screen: Screen, previews: dict[str, ApiResponse]) -> 
             screen.hint(f"To enable what was enabled before: meshcron enable {shlex.join(reversed(enabled))}")
 
 
-def _explained(error: Failure, id_: str = "", outcome: str = "Nothing was changed") -> Failure:
-    if isinstance(error, ApiFailure) and error.code == "no_such_path":
-        return Failure("this agent or its leader is too old for this command; upgrade meshcron on both", USAGE)
-    return Failure(f"cannot revert change {id_}: {error}. {outcome}", error.exit_code) if id_ else error
+def _explained(error: Failure, id_: str, outcome: str = "Nothing was changed") -> Failure:
+    return Failure(f"cannot revert change {id_}: {error}. {outcome}", error.exit_code)

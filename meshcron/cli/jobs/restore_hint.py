@@ -18,7 +18,7 @@ def restorable(client: Client, screen: Screen) -> Iterator[set[str]]:
         yield names
     finally:
         if not screen.as_json:
-            with suppress(Failure):  # the jobs are deleted, even if the agent is too old to list its changes
+            with suppress(Failure):  # the jobs are deleted, even if the changes cannot be listed
                 _print_restore_command(client, screen, names)
 
 

@@ -213,7 +213,7 @@ def split_line(text: str) -> tuple[str, str] | None:
 
 def parse_job(job: dict[str, Any]) -> Schedule:
     """Parse the schedule of a job from the API. Raises InvalidSchedule."""
-    rule = bool(job.get("crontab_days"))  # an older agent does not know the field
+    rule = bool(job.get("crontab_days"))
     seed = job.get("schedule_seed") or job["name"]
     return parse(job["schedule"], timezone=job["timezone"], name=seed, crontab_days=rule)
 

@@ -29,7 +29,7 @@ def failover_warning(data_dir: Path, pending: Mapping[str, object]) -> str:
         members: list[Member] = client.get(url_path("members"), wait_for_leader=False)
     except Failure:
         return ""
-    on_etcd = overview["mesh"].get("ledger") == "etcd"
+    on_etcd = overview["mesh"]["ledger"] == "etcd"
     before = {member["Name"]: is_sometimes_offline(member["facts"]) for member in members if _may_vote(member)}
     own = overview["agent"]["name"]
     after = {name: sleeps or name == own for name, sleeps in before.items() if name != own or not is_worker}
@@ -47,7 +47,7 @@ def failover_warning(data_dir: Path, pending: Mapping[str, object]) -> str:
 
 def _may_vote(member: Member) -> bool:
     is_staying = MEMBER_STATUS.get(member["Status"]) != "leaving"
-    return is_staying and member.get("role") != "worker" and not member.get("closed_ports")
+    return is_staying and member["role"] != "worker" and not member["closed_ports"]
 
 
 def _has_failover(sleeps: Sequence[bool], *, on_etcd: bool) -> bool:

@@ -232,7 +232,7 @@ def _report(screen: Screen, client: Client) -> None:
         screen.warning(warning)
     steps = [
         ("Add a machine:", "meshcron invite" if machines == 1 else ""),
-        ("Add a job:", "" if overview.get("mesh", {}).get("jobs") else "meshcron add hello @hourly -- echo hello"),
+        ("Add a job:", "" if overview["mesh"]["jobs"] else "meshcron add hello @hourly -- echo hello"),
         ("Open the web UI:", "meshcron ui"),
     ]
     screen.fields(steps)

@@ -58,8 +58,8 @@ def _waits_for(client: Client, name: str) -> str:
         [own] = [member for member in client.get(url_path("members"), wait_for_leader=False) if member["Name"] == name]
     except (ApiFailure, ValueError):
         return "the leader"
-    if own.get("voter") or own.get("leader"):
+    if own["voter"] or own["leader"]:
         return "another machine to take over its vote"
-    if own.get("running"):
+    if own["running"]:
         return "its running jobs"
     return "" if reason else "the leader"

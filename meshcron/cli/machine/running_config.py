@@ -59,8 +59,6 @@ def find(directory: Path) -> Running | Unknown | None:
         record = json.loads(file.read_bytes())
         if not _uses(int(record["pid"]), directory):
             return None
-        if "config" not in record:
-            return Unknown("the running agent has an older version")
         report = record["config"]
         settings = {name: Setting(*fields) for name, fields in report["settings"].items() if name in KEYS}
         outcome = report["reloads"], report["error"], report.get("share", {})

@@ -12,7 +12,7 @@ import click
 from meshcron import systemd
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, Failure
-from meshcron.cli.base.options import with_screen
+from meshcron.cli.base.options import naming_outdated_agent, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster.cluster import jobs_losing, warn_of_lost_machine, why_not_ready
 from meshcron.cli.files import crontabs
@@ -48,7 +48,8 @@ def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
         _confirm(f"Delete {what}{program}?")
     with redirect_stdout(sys.stderr), layout.changing_files():  # standard output is for the result
         steps = Screen(as_json=False, utc=screen.utc, now_us=screen.now_us)
-        left = _withdraw(client, steps) if client else False
+        with naming_outdated_agent(service.client):
+            left = _withdraw(client, steps) if client else False
         if installed:
             _remove_service(steps)
         _uncomment_crontabs(steps)

@@ -15,9 +15,8 @@ from urllib.parse import urlsplit
 
 import click
 
-from meshcron import systemd
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.failures import NOT_ALLOWED, ApiFailure, Failure
 from meshcron.cli.base.local import LOOPBACK_HOSTS
 from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
@@ -77,14 +76,11 @@ def _link(client: Client) -> Any:
     try:
         return client.call("POST", url_path("login-links"), wait_for_leader=False).value
     except ApiFailure as error:
-        if error.status == HTTPStatus.FORBIDDEN:
-            message = "this machine only runs jobs, so its token cannot sign in to the web UI"
-            remedy = 'run "meshcron ui" on another machine, or pass a token with --token-file or MESHCRON_TOKEN'
-            raise Failure(f"{message}; {remedy}", NOT_ALLOWED) from None
-        if error.status != HTTPStatus.NOT_FOUND:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise
-        message = f"the agent at {client.endpoint.url} has no web UI; upgrade meshcron on its machine"
-        raise Failure(message, NOT_FOUND) from None
+        message = "this machine only runs jobs, so its token cannot sign in to the web UI"
+        remedy = 'run "meshcron ui" on another machine, or pass a token with --token-file or MESHCRON_TOKEN'
+        raise Failure(f"{message}; {remedy}", NOT_ALLOWED) from None
 
 
 def _share(client: Client, screen: Screen, role: str, listen: str | None, plain: bool | None) -> None:
@@ -94,8 +90,7 @@ def _share(client: Client, screen: Screen, role: str, listen: str | None, plain:
     agent = sharing.agent_of(client)
     changes = sharing.checked_changes(agent, listen, plain)
     link = client.call("POST", url_path("login-links"), body={"role": role}, wait_for_leader=False).value
-    if link.get("role") != role:
-        raise Failure(f"the running agent has an older version; restart it: {systemd.command('restart')}", NOT_FOUND)
+    role = link["role"]  # what the agent has granted
     listener = sharing.open_listener(agent, changes)
     url, fingerprint = listener["url"] + link["path"], bytes.fromhex(listener["sha256"]).hex(":").upper()
     screen.result({"url": url, "valid_seconds": link["valid_seconds"], "role": role, "fingerprint": fingerprint}, url)

@@ -28,12 +28,12 @@ from meshcron.cli.runs.executions import (
     pruned_text,
 )
 from meshcron.cli.runs.ids import EXECUTION_ID, is_id_alone, job_of_any, named_run
-from meshcron.cli.runs.run import awaits_condition
 from meshcron.cli.runs.run import follow as follow_run
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.standalone import warn_of_notes
 from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.exit_codes import last_attempts
+from meshcron.domain.reasons import WAITING
 
 PAGE_SIZE = 100
 """How many executions are read at once to find the last one that started. It is usually among the first few."""
@@ -99,8 +99,13 @@ def _waiting_run(client: Client, name: str, execution_id: str | None, machine: s
     found = [execution for execution in found if machine in (None, execution["node_name"])]
     newest = (execution for execution in found if execution["run_id"] == found[0]["run_id"])
     return next(
-        (str(execution["run_id"]) for execution in newest if awaits_condition(execution) or is_asleep(execution)), ""
+        (str(execution["run_id"]) for execution in newest if _awaits_condition(execution) or is_asleep(execution)), ""
     )
+
+
+def _awaits_condition(execution: Execution) -> bool:
+    """Whether an execution waits for a condition of its job, or for its turn."""
+    return execution["status"] in OPEN and execution["reason"].startswith(WAITING)
 
 
 def _newest_first(client: Client, name: str) -> Iterator[Execution]:

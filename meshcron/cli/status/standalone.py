@@ -55,7 +55,7 @@ def warn_of_notes(screen: Screen, job: Json) -> None:
 
 
 def optional_list(client: Client, *path: str) -> list[Json]:
-    """A list that only adds details. It is empty with an older agent, a weaker token or no leader."""
+    """A list that only adds details. It is empty with a weaker token, or without a leader."""
     try:
         found: list[Json] = client.get(url_path(*path), wait_for_leader=False)
     except Failure:

@@ -167,16 +167,20 @@ def test_an_anacrontab_cannot_be_taken_over_but_can_be_given_back(machine: Machi
     assert machine.file.read_text() == text
 
 
-def test_the_status_command_warns_about_an_imported_job_that_has_no_umask(machine: Machine) -> None:
-    """Older versions imported cron jobs without a umask. `status` warns about such a job until a umask is set."""
-    assert "umask" not in machine.run("status").output
+def test_a_repeated_import_names_a_stored_job_that_has_no_umask(machine: Machine) -> None:
+    """Early releases stored imported jobs without a umask. The import names such a job until a umask is set."""
+
+    def plan() -> str:
+        return machine.import_(str(machine.file), "--user", "root", "--dry-run")
+
     machine.run("set", "tidy-agent1", "--clear", "umask")
-    assert "(cron: 022): tidy-agent1. Try: meshcron set tidy-agent1 --umask 022" in machine.run("status").output
     # `--give-back` still finds the job.
     give_back(machine)
     assert machine.enabled() == []
+    assert "creates files with umask 077 (cron: 022)" in plan()
+    assert "meshcron set tidy-agent1 --umask 022" in plan()
     machine.run("set", "tidy-agent1", "--umask", "77")
-    assert "umask" not in machine.run("status").output
+    assert "(cron: 022)" not in plan()
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ import shlex
 
 import pytest
 
-from meshcron.cli.base.client import Client, url_path
 from meshcron.domain.model import HOST_TAG
 from tests.fake_engine import compose_labels, fake_engine
 from tests.integration.cli.real_api import api, cli, data  # noqa: F401
@@ -104,23 +103,9 @@ def test_the_import_fails_if_no_container_has_ofelia_labels(cli, containers):  #
     assert "no running container has the label" in cli("import", "ofelia", code=3).output
 
 
-@pytest.mark.parametrize(("protocol", "stored"), [(5, "shop-db-1"), (6, "shop/db")])
-def test_an_imported_ofelia_job_refers_to_its_container_by_the_compose_service(
-    cli,  # noqa: F811
-    containers,
-    monkeypatch,
-    protocol,
-    stored,
-):
-    """From protocol 6 on, an imported job names the Compose service instead of the container. If the service has
-    several containers, that would be ambiguous, so the job keeps the container's name."""
-    get = Client.get
-
-    def with_protocol(client, path, *more, **options):
-        response = get(client, path, *more, **options)
-        return response | {"mesh": {"job_protocol": protocol}} if path == url_path("") else response
-
-    monkeypatch.setattr(Client, "get", with_protocol)
+def test_an_imported_ofelia_job_refers_to_its_container_by_the_compose_service(cli, containers):  # noqa: F811
+    """An imported job names the Compose service instead of the container. If the service has several containers, that
+    would be ambiguous, so the job keeps the container's name."""
     # The one-off container `shop-db-run-1` gets no job.
     found = {
         "shop-db-1": labels(dump=DUMP) | compose_labels("shop", "db"),
@@ -132,7 +117,7 @@ def test_an_imported_ofelia_job_refers_to_its_container_by_the_compose_service(
     }
     containers(found, ofelia=ORIGINAL_DETAILS)
     cli("import", "ofelia", "--yes")
-    assert field(cli, "container") == {"shop-db-1-dump": stored, "web-2-clean": "web-2"}
+    assert field(cli, "container") == {"shop-db-1-dump": "shop/db", "web-2-clean": "web-2"}
     assert "shop-db-1-dump: already imported" in cli("import", "ofelia", "--yes").output
 
 

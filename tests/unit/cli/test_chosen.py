@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
+from tests.unit.cli.conftest import Reply, make_execution, make_job
 
 PATH = "/v1/jobs/hello/run-on"
 
@@ -18,15 +18,6 @@ def test_running_a_job_on_named_machines_uses_a_separate_api_endpoint(cli: Any, 
     assert result.exit_code == 0, result.output
     request = next(each for each in agent.requests if each.path == PATH)
     assert request.body == {"agents": ["web2", "web3"], "env": {"A": "1"}}
-
-
-def test_run_on_named_machines_fails_if_the_leader_is_too_old(cli: Any, agent: Any) -> None:
-    """An older leader does not have the `run-on` endpoint, so the error names its version as the cause."""
-    agent.jobs["hello"] = make_job("hello")
-    agent.will_respond("POST", PATH, refused(404, "no_such_path", "there is nothing at this path"))
-    result = cli("run", "hello", "--on", "web2")
-    assert result.exit_code == 2
-    assert "older version of meshcron" in result.stderr
 
 
 def test_run_refuses_an_empty_machine_name(cli: Any, agent: Any) -> None:

@@ -22,14 +22,14 @@ def test_status_gives_each_pause_its_own_lines(terminal, cli, agent):
     assert cli("status").stdout.count("by somebody on nas; paused on") == 4
 
 
-@pytest.mark.parametrize("role", [{"role": "standby"}, {"role": "worker"}, {}])
+@pytest.mark.parametrize("role", ["standby", "worker"])
 def test_the_members_command_calls_a_dead_member_offline_on_a_terminal_and_failed_in_a_pipe(terminal, cli, agent, role):
     """Scripts parse piped output, so it keeps the words `alive` and `failed`. A terminal shows `online` and `offline`
     instead."""
-    agent.members = [make_member("a", leader=True), make_member("b", Status=4, voter=False, **role)]
+    agent.members = [make_member("a", leader=True), make_member("b", Status=4, voter=False, role=role)]
     for shown, expected in (
-        # A terminal shows the role `standby` or `worker`. An older agent sends no role.
-        (terminal("members"), [["online", "leader"], ["offline", role.get("role", "agent")]]),
+        # A terminal shows the role `standby` or `worker`.
+        (terminal("members"), [["online", "leader"], ["offline", role]]),
         (cli("members").stdout, [["alive", "leader"], ["failed", "agent"]]),
     ):
         assert [line.split()[1:3] for line in shown.splitlines()[1:3]] == expected

@@ -308,12 +308,12 @@ def test_following_output_requests_one_chunk_after_another_until_it_ends(scripte
 
 
 def test_stored_output_is_read_in_chunks_with_their_next_offsets(scripted_server: Any) -> None:
-    """Reading stops at an empty chunk. An older agent returns the whole output in one response."""
+    """Reading stops at an empty chunk, or at the last one."""
     server = scripted_server(
         output_chunk(b"one\n", "false", 4),
         output_chunk(b"[gap]", "false", 99),
         output_chunk(b"", "false", 99),
-        chunked(b"two"),
+        output_chunk(b"two", "true", 102),
     )
     client = Client(ApiAccess(server.url, "t"))
     assert list(client.output_chunks("a", "7-x")) == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]

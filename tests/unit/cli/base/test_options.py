@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
 
 from meshcron.cli.root import COMMANDS
-from tests.unit.cli.conftest import Reply, make_job, make_member
+from meshcron.formats.protocol import OLDEST
+from tests.unit.cli.conftest import Reply, make_job, make_member, refused
 
 
 def complete(cli: Any, args: str, **env: str) -> list[str]:
@@ -50,10 +52,7 @@ def test_command_names_are_completed(cli: Any) -> None:
 
 @pytest.mark.parametrize("variable", ["NO_COLOR"])
 def test_colors_are_off_in_a_pipe_or_if_the_environment_disables_them(cli: Any, agent: Any, variable: str) -> None:
-    agent.jobs["a"] = {
-        "name": "a", "schedule": "@daily", "disabled": True, "tags": {}, "next": "", "last_success": "",
-        "last_error": "", "success_count": 0, "error_count": 0, "status": "",
-    }  # fmt: skip
+    agent.jobs["a"] = make_job("a", disabled=True)
     assert "\x1b" not in cli("ls").stdout
     assert "\x1b" in cli("ls", color=True).stdout
     assert "\x1b" not in cli("ls", env={variable: "1"}).stdout
@@ -106,33 +105,49 @@ def test_the_on_and_agent_options_select_the_same_machine(cli: Any, agent: Any, 
     sent = []
     for spelling in ("--on", "--agent"):
         agent.jobs, agent.requests = {"a": make_job("a")}, []
-        agent.will_respond("GET", "/v1/pause", Reply(200, {"paused": False, "jobs": [], "tags": [], "pauses": []}))
         cli(*args.replace("{}", spelling).split(), input="@daily true\n")
         sent.append([(one.method, one.path, one.query, one.body) for one in agent.requests])
     assert sent[0] == sent[1]
     assert "web1" in str(sent[0])
 
 
-@pytest.mark.parametrize("options", ["--on a --on b", "--on a --agent b", "--agent a --on b"])
+@pytest.mark.parametrize("options", ["--on a --on b", "--on a --agent b", "--agent a --on b", "--agent a --agent b"])
 def test_the_on_option_refuses_a_second_machine(cli: Any, agent: Any, options: str) -> None:
     result = cli("add", "x", "@daily", *options.split(), "--", "true")
     assert (result.exit_code, agent.requests) == (2, [])
     assert "--on takes one machine; use --tag for several machines" in result.stderr
 
 
-def test_a_repeated_agent_option_warns_and_uses_the_last_name(cli: Any, agent: Any) -> None:
-    result = cli("add", "x", "@daily", "--agent", "two", "--agent", "one", "--", "true")
-    assert (result.exit_code, agent.jobs["x"]["tags"]) == (0, {"meshcron.host": "one"})
-    assert "--agent is repeated, and only the last name counts: one" in result.stderr
-
-
-def test_an_empty_machine_name_is_refused_except_by_the_agent_option_of_add(cli: Any) -> None:
-    """An empty name usually comes from an unset shell variable, and must not make `pause` apply to the whole cluster.
-    `add --agent ""` is still accepted, because it has always meant all machines."""
-    assert [cli("add", "x", "@daily", flag, "", "--", "true").exit_code for flag in ("--on", "--agent")] == [2, 0]
-    assert [cli("pause", flag, "").exit_code for flag in ("--on", "--agent")] == [2, 2]
+@pytest.mark.parametrize("flag", ["--on", "--agent"])
+def test_an_empty_machine_name_is_refused(cli: Any, flag: str) -> None:
+    """An empty name usually comes from an unset shell variable, and must not select all machines."""
+    assert cli("add", "x", "@daily", flag, "", "--", "true").exit_code == 2
+    assert cli("pause", flag, "").exit_code == 2
 
 
 def test_clearing_the_on_option_of_a_job_removes_only_its_host_tag(cli: Any, agent: Any) -> None:
     agent.jobs["a"] = make_job("a", tags={"meshcron.host": "one", "role": "db"})
     assert (cli("set", "a", "--clear", "on").exit_code, agent.jobs["a"]["tags"]) == (0, {"role": "db"})
+
+
+@pytest.mark.parametrize(
+    "reply", [Reply(200, [{"Name": "one"}]), refused(404, "no_such_path", "no such path")], ids=["field", "route"]
+)
+@pytest.mark.parametrize("reported", [{}, {"protocol": OLDEST - 1}, {"protocol": OLDEST}], ids=["none", "old", "last"])
+def test_an_outdated_agent_is_named_as_the_cause_of_a_missing_field_or_route(cli, agent, reply, reported):
+    """After an installation, the old agent runs until it is restarted. Any other agent gets the original error."""
+    agent.will_respond("GET", "/v1/members", reply)
+    agent.will_respond("GET", "/v1/", Reply(200, {"agent": {"name": "nas", "version": "0.8.0"} | reported}))
+    result = cli("members")
+    if reported.get("protocol") == OLDEST:
+        assert re.match("meshcron: (internal error|no such path)", result.stderr)
+    else:
+        why = "the agent on nas runs meshcron 0.8.0, which is too old for this command"
+        assert (result.exit_code, result.stderr) == (4, f"meshcron: {why}; upgrade and restart the agent\n")
+
+
+def test_a_missing_route_is_reported_as_it_is_if_the_version_of_the_agent_is_unknown(cli, agent):
+    agent.will_respond("GET", "/v1/members", refused(404, "no_such_path", "no such path"))
+    agent.will_respond("GET", "/v1/", refused(403, "forbidden", "not allowed"))
+    result = cli("members")
+    assert (result.exit_code, result.stderr) == (3, "meshcron: no such path\n")

@@ -8,23 +8,12 @@ from typing import Any
 
 import pytest
 
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.cli.conftest import Reply, make_job, make_member
 
 
 def member(name: str, **more: Any) -> dict[str, Any]:
-    return {
-        "Name": name,
-        "Addr": "10.0.0.1",
-        "Port": 8947,
-        "Tags": {},
-        "Status": 1,
-        "voter": True,
-        "leader": False,
-        "version": "0.1.0",
-        "running": 0,
-        "clock_skew_ms": 3,
-        **more,
-    }
+    return make_member(name, **{"Addr": "10.0.0.1", "clock_skew_ms": 3} | more)
 
 
 def test_status_shows_the_agent_readiness_and_cluster_counts(cli: Any, agent: Any) -> None:
@@ -39,6 +28,7 @@ def test_status_shows_the_agent_readiness_and_cluster_counts(cli: Any, agent: An
         "state": "ready",
         "leader": "one",
         "term": "4",
+        "ledger": "embedded",
         "members": "3 (2 alive, 1 failed; 2 voters)",
         "jobs": "7",
         "running": "2",
@@ -83,7 +73,7 @@ def test_status_on_a_worker_explains_why_the_cluster_has_no_leader(cli: Any, age
 def test_status_json_adds_readiness(cli: Any, agent: Any) -> None:
     """`status --json` prints the API's status object with an added `ready` field."""
     page = json.loads(cli("status", "--json").stdout)
-    assert page["agent"] == {"name": "one", "version": "0.1.0"}
+    assert page["agent"] == {"name": "one", "version": "0.1.0", "protocol": PROTOCOL}
     assert page["ready"] is True
 
 
@@ -253,16 +243,13 @@ def test_leave_on_a_worker_suggests_members_rm(cli: Any, agent: Any) -> None:
 
 
 def test_status_counts_jobs_without_a_matching_machine(cli: Any, agent: Any) -> None:
-    """`status` shows how many enabled jobs match no machine. It shows no count if the agent is too old to filter for
-    such jobs, because that agent returns all jobs."""
+    """`status` shows how many enabled jobs match no machine."""
     agent.mesh = {"jobs": 3, "applied_index": 9}
     agent.jobs = {name: make_job(name, skip_reason="") for name in ("backup", "old", "fine")}
     agent.jobs["old"]["disabled"] = True
     agent.stranded = frozenset({"backup", "old"})
     assert "jobs     3 (1 without a matching machine: meshcron ls --no-agent)\n" in cli("status").stdout
     assert [line.split()[0] for line in cli("ls", "--no-agent").stdout.splitlines()[1:]] == ["backup", "old"]
-    del agent.jobs["backup"]["skip_reason"]
-    assert "jobs     3\n" in cli("status").stdout
 
 
 def test_ls_warns_while_the_cluster_is_paused(cli: Any, agent: Any) -> None:

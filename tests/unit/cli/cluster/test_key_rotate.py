@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.cluster import cluster_key
-from tests.unit.cli.conftest import Reply, refused
+from tests.unit.cli.conftest import Reply
 
 STATUS, ROTATE = ("GET", "/v1/cluster-key"), ("POST", "/v1/cluster-key/rotate")
 
@@ -59,12 +59,3 @@ def test_rotation_fails_if_a_machine_does_not_confirm_the_new_key(
     agent.will_respond(*STATUS, *(status(machine("a", a), machine("b", "other")) for a in ("old", "new")))
     result = cli("key", "rotate")
     assert (result.exit_code, "b did not confirm the new key" in result.stderr) == (1, True)
-
-
-def test_rotation_on_an_older_agent_reports_the_missing_support(cli: Any, agent: Any) -> None:
-    agent.will_respond(*STATUS, refused(404, "no_such_path", "no such path"))
-    result = cli("key", "rotate")
-    assert (result.exit_code, "older version of meshcron, which does not support key rotation" in result.stderr) == (
-        2,
-        True,
-    )

@@ -36,12 +36,6 @@ def test_notify_add_needs_only_a_name_and_an_address(cli: Any, agent: Any) -> No
     }
 
 
-def test_notify_add_warns_if_the_new_receiver_gets_no_alerts_about_machines(cli: Any, agent: Any) -> None:
-    agent.will_respond("POST", "/v1/notify", Reply(201, receiver("ops")))
-    result = cli("notify", "add", "ops", "ops@example.org")
-    assert (result.exit_code, "warning: ops: it has no machine alerts" in result.stderr) == (0, True)
-
-
 def test_notify_add_reads_the_password_and_template_from_files(cli: Any, agent: Any, tmp_path: Path) -> None:
     """Every local user can read a process's arguments, so secrets come from files. A trailing newline is not part of
     the password."""

@@ -34,9 +34,18 @@ def ports(gate="open", mesh="open", pub="open"):
     return PortResult("gate", 8946, gate), PortResult("mesh", 8947, mesh), PortResult("pub", 8948, pub)
 
 
-OWN = MachineReport(id="1", name="one", own=True, voter=True, leader=True, version="2", clock_ahead_ms=0)
+OWN = MachineReport(
+    id="1", name="one", own=True, protocol=PROTOCOL, voter=True, leader=True, version="2", clock_ahead_ms=0
+)
 PEER = MachineReport(
-    id="2", name="two", version="2", addresses=("192.0.2.2",), clock_ahead_ms=3, outbound=ports(), inbound=ports()
+    id="2",
+    name="two",
+    version="2",
+    protocol=PROTOCOL,
+    addresses=("192.0.2.2",),
+    clock_ahead_ms=3,
+    outbound=ports(),
+    inbound=ports(),
 )
 ALONE = Diagnosis(id="1", name="one", version="2", fingerprint="ab", machines=(OWN,))
 
@@ -209,16 +218,18 @@ def test_clock_skew_between_machines_is_a_problem():
 
 def test_doctor_warns_if_machines_run_different_versions():
     expected = "the machines run different versions: 1 on two; 2 on one"
-    assert results(cluster.check_versions(with_peer(version="1"), "2")) == [("warning", expected)]
+    assert results(cluster.check_versions(with_peer(version="1", protocol=PROTOCOL + 1), "2")) == [
+        ("warning", expected)
+    ]
     expected = "meshcron 3 is installed, but the agent still runs 2"
     assert results(cluster.check_versions(ALONE, "3")) == [("warning", expected)]
 
 
-@pytest.mark.parametrize(("protocol", "status"), [(5, "ok"), (4, "warning")])
+@pytest.mark.parametrize(("protocol", "status"), [(PROTOCOL, "ok"), (PROTOCOL + 1, "warning")])
 def test_doctor_warns_of_unavailable_features_only_if_protocol_versions_differ(protocol, status):
     """Machines with different release numbers may still support the same protocol, and then all features work."""
     # The same commit has one release number in a wheel, and another in a copy without git history.
-    machines = replace(OWN, protocol=5), replace(PEER, version="0.1.0+d1a2b3c4", protocol=protocol)
+    machines = OWN, replace(PEER, version="0.1.0+d1a2b3c4", protocol=protocol)
     [finding] = cluster.check_versions(replace(ALONE, machines=machines), "2")
     assert (finding.status, "unavailable" in finding.remedy) == (status, status == "warning")
 
@@ -289,7 +300,7 @@ def test_doctor_reports_a_problem_for_each_agent_warning_and_for_a_job_that_has_
 
 def test_a_receiver_that_was_never_notified_is_reported_as_not_checked(doctor):
     """No real notification has been sent to a receiver yet, so `doctor` cannot tell whether the receiver works."""
-    status, message, remedy = doctor(ALONE, [{"name": "me", "last": None}])[1]["receivers"]
+    status, message, remedy = doctor(ALONE, [{"name": "me", "kind": "mail", "last": None}])[1]["receivers"]
     # There is no remedy: a delivery by `notify test` is not recorded, so that command would not change the finding.
     assert (status, remedy) == ("not_checked", "")
     assert "tests do not count" in message
@@ -313,7 +324,7 @@ def test_doctor_recommends_external_monitoring_for_a_cluster_with_one_voter(repo
 
 def test_doctor_warns_about_a_misconfigured_receiver(doctor):
     check = Receiver(kind="webhook", to="https://hc-ping.com/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90")
-    stored = {"name": "check", "last": {"error": ""}, "warnings": kind_warnings("check", check)}
+    stored = {"name": "check", "kind": "webhook", "last": {"error": ""}, "warnings": kind_warnings("check", check)}
     assert doctor(ALONE, [stored])[1]["receivers"] == (
         "warning",
         "check: it is a webhook, so Healthchecks takes each failure for a success",
@@ -329,7 +340,6 @@ def test_a_check_is_reported_as_not_checked_if_its_api_request_fails(doctor, age
 @pytest.mark.parametrize(
     ("reply", "code"),
     [
-        (refused(404, "no_such_path", "no such path"), 4),
         (Reply(200, {"id": 1}), 4),
         (refused(401, "unauthenticated", "no token"), 5),
         (refused(503, "no_leader", "no leader"), 1),
@@ -476,25 +486,23 @@ def test_a_job_whose_machine_sleeps_is_no_problem(doctor, agent):
 
 
 @pytest.mark.parametrize(
-    ("job", "voter", "protocol", "is_advised"),
+    ("job", "voter", "is_advised"),
     [
-        ({}, False, 5, True),
-        ({}, True, 5, False),
-        ({}, False, 4, False),
-        ({"standalone": True}, False, 5, False),
-        ({"lock": "db"}, False, 5, False),
-        ({"schedule": "@manually"}, False, 5, False),
-        ({"tags": {"meshcron.os": "linux:1"}}, False, 5, False),
-        ({"tags": {"role": "server"}}, False, 5, False),
+        ({}, False, True),
+        ({}, True, False),
+        ({"standalone": True}, False, False),
+        ({"lock": "db"}, False, False),
+        ({"schedule": "@manually"}, False, False),
+        ({"tags": {"meshcron.os": "linux:1"}}, False, False),
+        ({"tags": {"role": "server"}}, False, False),
     ],
 )
 def test_doctor_suggests_standalone_for_jobs_that_could_run_without_the_only_voter(
-    doctor, agent, job, voter, protocol, is_advised
+    doctor, agent, job, voter, is_advised
 ):
     agent.members[:] = [make_member("one", Tags={"role": "server"}), make_member("two", voter=voter)]
     agent.jobs["dump"] = make_job("dump", skip_reason="", **job)
-    machines = tuple(replace(one, protocol=protocol) for one in (OWN, PEER))
-    finding = doctor(replace(ALONE, machines=machines))[1]["jobs"]
+    finding = doctor(with_peer())[1]["jobs"]
     advice = "ok", "1 job could also start while the only voter is offline: dump", "meshcron set JOB --standalone"
     assert (finding == advice) is is_advised
 
@@ -540,19 +548,11 @@ def test_a_machine_that_may_not_run_a_job_as_its_user_is_a_problem(doctor, agent
     assert (code, findings["jobs"] == problem) == ((1, True) if remedy else (0, False))
 
 
-@pytest.mark.parametrize(
-    ("own", "protocol", "remedy"),
-    [
-        ("root", PROTOCOL, ""),
-        ("root", 0, ""),
-        ("root", 6, f"on one: meshcron config set run_as root{RESTART}"),
-        ("bob", PROTOCOL, "on one: run the agent as root instead of bob"),
-    ],
-)
-def test_a_job_of_root_is_a_problem_only_for_an_older_or_unprivileged_agent(doctor, agent, own, protocol, remedy):
+@pytest.mark.parametrize(("own", "remedy"), [("root", ""), ("bob", "on one: run the agent as root instead of bob")])
+def test_a_job_of_root_is_a_problem_only_for_an_unprivileged_agent(doctor, agent, own, remedy):
     agent.members = [make_member("one", facts={"meshcron.user": own})]
     agent.jobs = {"a": make_job("a", skip_reason="", run_as_user="root", tags={})}
-    code, findings = doctor(replace(ALONE, machines=(replace(OWN, protocol=protocol),)))
+    code, findings = doctor(ALONE)
     assert (code, findings["jobs"][2]) == (1 if remedy else 0, remedy)
 
 

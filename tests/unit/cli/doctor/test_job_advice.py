@@ -8,7 +8,6 @@ from meshcron.api.jobs.advice import advice_json
 from meshcron.cli.base.failures import NOT_ALLOWED, Failure
 from meshcron.cli.doctor import containers
 from meshcron.domain.model import Job
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.advice.containers import flaws
 from tests.unit.formats.test_containers import machine
 
@@ -36,7 +35,7 @@ def test_a_stopped_container_is_one_warning_for_all_its_jobs():
     nas, advice = [machine("nas", {})], []
     for name, container in (("db", "db"), ("vacuum", "db"), ("flush", "cache")):
         job = Job(name=name, schedule="@daily", command="x", container=container)
-        advice += [advice_json(job, one, "command") for one in flaws(job, nas, nas, PROTOCOL)]
+        advice += [advice_json(job, one, "command") for one in flaws(job, nas, nas)]
     findings = containers.check_containers(SimpleNamespace(get=lambda _: advice), JOBS)
     assert [(one.message, one.remedy) for one in findings] == [
         (

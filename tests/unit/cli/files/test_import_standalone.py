@@ -25,8 +25,7 @@ def test_the_advice_to_import_jobs_as_standalone_is_printed_only_on_stderr(run, 
     assert ("add --standalone" in done.stderr, "--standalone" in done.stdout) == (is_recommended, False)
 
 
-def test_a_standalone_import_fails_if_the_leader_is_too_old(run, agent):
-    done = run("--standalone")
-    assert (done.exit_code, "older version" in done.stderr) == (2, True)
+def test_the_plan_of_a_standalone_import_is_requested_with_that_option(run, agent):
+    assert run("--standalone", recommends_standalone=False).exit_code == 0
     [sent] = [one for one in agent.requests if one.path == "/v1/import"]
     assert (sent.query, sent.body["standalone"]) == ({"dry_run": ["true"]}, True)

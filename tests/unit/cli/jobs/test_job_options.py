@@ -1,4 +1,4 @@
-"""The options of `add` and `set`: their help text, and their compatibility with older agents."""
+"""The options of `add` and `set`: their help text, and their compatibility with the last release."""
 
 from __future__ import annotations
 
@@ -11,31 +11,26 @@ from msgspec.structs import replace
 from meshcron.cli.jobs import job_options
 from meshcron.domain.field_types import Group
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS
-from tests.unit.cli.conftest import Reply, make_job
-
-STATUS = {
-    3: {"agent": {"name": "nas"}, "mesh": {}},
-    4: {"agent": {"name": "nas"}, "mesh": {"ledger": "embedded"}},
-    5: {"agent": {"name": "nas", "protocol": 5}, "mesh": {"ledger": "embedded"}},
-}
-"""The status response of an agent, for each protocol version."""
+from meshcron.formats.protocol import OLDEST
+from tests.unit.cli.conftest import Reply, make_job, make_overview
 
 
 @pytest.mark.parametrize("command", [("add", "new", "@daily"), ("set", "old")])
-@pytest.mark.parametrize("supported", STATUS)
-@pytest.mark.parametrize("needed", [4, 5, 6])
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("is_new", [False, True])
 def test_the_cli_refuses_a_job_option_that_an_older_agent_would_ignore(
-    cli, agent, monkeypatch, command, supported, needed
+    cli, agent, monkeypatch, command, is_upgraded, is_new
 ):
-    """An older agent ignores job fields that it does not know, and would save the job without the setting. The CLI
-    sends nothing, and says which machine needs an upgrade."""
-    later = [replace(field, protocol=needed) if field.key == "pause_after" else field for field in FIELDS]
+    """An agent of the last release ignores job fields that it does not know, and would save the job without the
+    setting. The CLI of the next build sends nothing, and says which machine needs an upgrade."""
+    later = [replace(field, is_new=is_new) if field.key == "pause_after" else field for field in FIELDS]
     monkeypatch.setattr(job_options, "FIELDS", later)
+    monkeypatch.setattr("meshcron.formats.protocol.PROTOCOL", OLDEST + 1)
     agent.jobs["old"] = make_job("old")
-    agent.will_respond("GET", "/v1/", Reply(200, STATUS[supported]))
+    agent.will_respond("GET", "/v1/", Reply(200, make_overview("nas", OLDEST + is_upgraded)))
     result = cli(*command, "--pause-after", "3", "--", "true")
     written = [request for request in agent.requests if request.method != "GET"]
-    if needed <= supported:
+    if is_upgraded or not is_new:
         assert (result.exit_code, [request.body["pause_after"] for request in written]) == (0, [3])
     else:
         assert (result.exit_code, written) == (2, [])

@@ -30,6 +30,10 @@ def agent_job(name: str, **more: Any) -> dict[str, Any]:
         "last_error": never,
         "success_count": 0,
         "error_count": 0,
+        "skip_reason": "",
+        "wait_reason": "",
+        "waits_for": [],
+        "last_run": {"status": more.get("status", ""), "agents": [], "others": 0},
         **more,
     }
 
@@ -337,10 +341,11 @@ def test_ls_shows_where_the_last_run_failed(cli: Any, agent: Any, last_run: dict
     assert (f"\x1b[31m{shown}" in cli("ls", color=True).stdout) is (shown != "success")
 
 
-def test_ls_filters_locally_if_the_agent_is_too_old(cli: Any, agent: Any) -> None:
-    """An agent that does not support the filter returns every job."""
-    agent.jobs = {name: make_job(name, status=name) for name in ("failed", "success")}
-    assert [line.split()[0] for line in cli("ls", "--status", "failed").stdout.splitlines()] == ["NAME", "failed"]
+def test_a_job_without_health_is_listed_by_its_last_result(cli: Any, agent: Any) -> None:
+    """The API omits `health` if a job ends a run while its response is made. That must not fail the command."""
+    agent.jobs = {name: make_job(name, status=name) for name in ("lost", "success")}
+    assert (cli("ls", "--status", "overdue").exit_code, cli("ls", "--status", "overdue").stdout) == (0, "")
+    assert [line.split()[0] for line in cli("ls", "--status", "lost").stdout.splitlines()] == ["NAME", "lost"]
 
 
 def test_rm_suggests_the_kill_command_for_open_executions(cli: Any, agent: Any) -> None:

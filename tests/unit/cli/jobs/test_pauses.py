@@ -8,9 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.unit.cli.conftest import Reply, make_job, make_member, refused
+from tests.unit.cli.conftest import NO_PAUSES, Reply, make_job, make_member, refused
 
-NO_PAUSES = {"paused": False, "until": None, "by": "", "tags": [], "jobs": []}
 FAR_FUTURE = "2999-01-01T14:00:00Z"
 
 
@@ -20,16 +19,15 @@ def last_body(agent: Any) -> Any:
 
 
 def test_all_schedules_are_paused_and_resumed(cli: Any, agent: Any) -> None:
-    """Without arguments, `pause` and `resume` apply to the whole cluster. They accept the response of an older agent,
-    which has only the field `paused`."""
-    agent.will_respond("POST", "/v1/pause", Reply(200, {"paused": True}))
-    agent.will_respond("POST", "/v1/unpause", Reply(200, {"paused": False}))
+    """Without arguments, `pause` and `resume` apply to the whole cluster."""
+    agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | {"paused": True}))
+    agent.will_respond("POST", "/v1/unpause", Reply(200, NO_PAUSES))
     assert cli("pause").stdout == "Paused all schedules. To resume: meshcron resume\n"
-    assert json.loads(cli("resume", "--json").stdout) == {"paused": False}
+    assert last_body(agent) == {"allow_new_jobs": True}
+    assert json.loads(cli("resume", "--json").stdout) == NO_PAUSES
 
 
 def test_a_pause_for_a_duration_prints_its_end_time(cli: Any, agent: Any) -> None:
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES))
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | {"paused": True, "until": FAR_FUTURE, "by": "anna"}))
     output = cli("pause", "--for", "2h", "--utc").stdout
     assert output.startswith("Paused all schedules until 2999-01-01 14:00:00Z")
@@ -37,19 +35,19 @@ def test_a_pause_for_a_duration_prints_its_end_time(cli: Any, agent: Any) -> Non
 
 
 @pytest.mark.parametrize("option", ["--on", "--agent"])
-def test_the_resume_hint_repeats_the_option_that_paused_the_machine(cli: Any, agent: Any, option: str) -> None:
+def test_the_resume_hint_names_the_machine_that_was_paused(cli: Any, agent: Any, option: str) -> None:
     """After `pause --on web1`, the CLI suggests `resume --on web1`, and not the equivalent tag `meshcron.host=web1`."""
     pauses(agent, [], ["meshcron.host=web1"])
     agent.will_respond(
         "POST", "/v1/pause", Reply(200, NO_PAUSES | {"tags": [{"tag": "meshcron.host=web1", "until": None}]})
     )
-    assert cli("pause", option, "web1").stdout.endswith(f". To resume: meshcron resume {option} web1\n")
+    assert cli("pause", option, "web1").stdout.endswith(". To resume: meshcron resume --on web1\n")
 
 
 def test_machines_are_paused_and_resumed_by_tag(cli: Any, agent: Any) -> None:
     """After resuming, the CLI lists the remaining pauses so that they are not forgotten."""
     one = {"tag": "role=web", "until": None, "by": "anna"}
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES), Reply(200, NO_PAUSES | {"tags": [one]}))
+    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES | {"tags": [one]}))
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | {"tags": [one]}))
     agent.will_respond("POST", "/v1/unpause", Reply(200, NO_PAUSES | {"jobs": [{"job": "a", "until": None, "by": ""}]}))
     output = cli("pause", "--tag", "role=web").stdout
@@ -61,21 +59,10 @@ def test_machines_are_paused_and_resumed_by_tag(cli: Any, agent: Any) -> None:
 
 
 def test_several_jobs_are_paused_by_name(cli: Any, agent: Any) -> None:
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES))
     found = [{"job": name, "until": None, "by": "anna"} for name in ("a b", "c")]
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | {"jobs": found}))
     assert cli("pause", "a b", "c").stdout == 'Paused "a b", "c". To resume: meshcron resume \'a b\' c\n'
     assert last_body(agent) == {"jobs": ["a b", "c"]}
-
-
-def test_pausing_a_job_is_refused_on_an_older_agent(cli: Any, agent: Any) -> None:
-    """An older agent would ignore the request body, and pause the whole cluster."""
-    refused = {"code": "method_not_allowed", "message": "this path has no such method", "hint": "see Allow"}
-    agent.will_respond("GET", "/v1/pause", Reply(405, {"error": refused}))
-    result = cli("pause", "backup")
-    assert result.exit_code == 2
-    assert "this agent can only pause the whole cluster" in result.stderr
-    assert all(request.method == "GET" for request in agent.requests)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +88,6 @@ def test_ls_and_show_mark_a_paused_job(cli: Any, agent: Any) -> None:
 
 def test_pausing_a_tag_that_no_machine_has_causes_a_warning(cli, agent):
     """After an unnoticed typo in the tag, jobs would keep running during the maintenance."""
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES))
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES))
     assert "no machine has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
 
@@ -121,15 +107,6 @@ def test_resuming_a_job_notes_that_the_cluster_is_still_paused(cli, agent):
     agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES | {"paused": True, "jobs": [{"job": "a"}]}))
     agent.will_respond("POST", "/v1/unpause", Reply(200, NO_PAUSES | {"paused": True}))
     assert cli("resume", "a").stdout == 'Resumed "a", but the whole cluster is still paused.\n'
-
-
-@pytest.mark.parametrize(("response_fields", "warns"), [({"allow_new_jobs": True}, False), ({}, True)])
-def test_pause_warns_if_the_paused_cluster_will_refuse_new_jobs(cli, agent, response_fields, warns):
-    """`pause` asks the cluster to keep accepting new jobs. A cluster with an older agent ignores that part of the
-    request, so the CLI prints a warning."""
-    agent.will_respond("POST", "/v1/pause", Reply(200, {"paused": True} | response_fields))
-    assert ("refuses new jobs" in cli("pause").stderr) is warns
-    assert last_body(agent) == {"allow_new_jobs": True}
 
 
 def pauses(agent, before, after):
@@ -176,26 +153,18 @@ def test_resume_reports_if_there_was_no_such_pause_or_another_pause_still_applie
 
 
 @pytest.mark.parametrize("command", ["members", "status"])
-@pytest.mark.parametrize(
-    ("status", "code", "warns"),
-    [(403, "forbidden", True), (503, "no_leader", True), (405, "method_not_allowed", False)],
-)
-def test_status_and_members_warn_if_they_cannot_read_the_pauses(cli, agent, command, status, code, warns):
-    """Status 405 causes no warning. It comes from an agent that is too old to pause machines, so there is nothing to
-    show."""
+@pytest.mark.parametrize(("status", "code"), [(403, "forbidden"), (503, "no_leader")])
+def test_status_and_members_warn_if_they_cannot_read_the_pauses(cli, agent, command, status, code):
     agent.will_respond("GET", "/v1/pause", refused(status, code, "the cause"))
     result = cli(command)
     assert result.exit_code == 0
-    assert ("paused machines and jobs are not shown: the cause" in result.stderr) is warns
+    assert "paused machines and jobs are not shown: the cause" in result.stderr
 
 
-def test_the_wait_option_of_pause_is_refused_without_a_machine_name_or_on_an_old_agent(cli: Any, agent: Any) -> None:
-    """`pause --wait` waits until one named machine is no longer in use. An older agent never reports that, so the CLI
-    refuses before it pauses anything."""
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES))
-    without, old = cli("pause", "--tag", "role=web", "--wait"), cli("pause", "--agent", "nas", "--wait")
-    assert (without.exit_code, "add --on NAME" in without.stderr) == (2, True)
-    assert (old.exit_code, "too old for --wait" in old.stderr) == (2, True)
+def test_the_wait_option_of_pause_is_refused_without_a_machine_name(cli: Any, agent: Any) -> None:
+    """`pause --wait` waits until one named machine is no longer in use."""
+    result = cli("pause", "--tag", "role=web", "--wait")
+    assert (result.exit_code, "add --on NAME" in result.stderr) == (2, True)
     assert [one for one in agent.requests if one.method == "POST"] == []
 
 
@@ -204,7 +173,6 @@ def test_pressing_ctrl_c_while_the_pause_command_waits_prints_that_the_pause_rem
 ) -> None:
     agent.members = [make_member("nas")]
     drained = {"tags": [{"tag": "meshcron.host=nas", "until": None}], "drained": [{"machine": "nas", "used_by": "a"}]}
-    agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES | {"drained": []}))
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | drained))
     monkeypatch.setattr("meshcron.cli.jobs.pauses.time", Mock(sleep=Mock(side_effect=KeyboardInterrupt)))
     result = cli("pause", "--on", "nas", "--wait")

@@ -186,10 +186,11 @@ def test_arbitrary_tags_survive_a_round_trip_through_the_config_file(file: Path,
 
 def test_a_stale_process_id_is_not_mistaken_for_the_running_agent(tmp_path: Path) -> None:
     """After a crash, another program may have the agent's process ID, and must not receive SIGHUP."""
-    write(tmp_path / "agent.json", json.dumps({"pid": os.getpid()}))
+    report = {"file": "a.toml", "settings": {}, "reloads": 0, "error": ""}
+    write(tmp_path / "agent.json", json.dumps({"pid": os.getpid(), "config": report}))
     assert running_config.find(tmp_path) is None
     with (tmp_path / "lock").open("w"):
-        assert running_config.find(tmp_path) == running_config.Unknown("the running agent has an older version")
+        assert running_config.find(tmp_path) == running_config.Running(tmp_path, os.getpid(), Path("a.toml"), {}, 0, "")
 
 
 def test_the_configuration_reference_page_is_up_to_date() -> None:

@@ -54,15 +54,6 @@ def test_ui_with_json_prints_the_link_and_opens_no_browser(cli: Any, opened: lis
     assert (link["url"].endswith(PATH), link["valid_seconds"], opened) == (True, 60, [])
 
 
-def test_ui_on_an_older_agent_suggests_an_upgrade(cli: Any, agent: Any) -> None:
-    """An agent of the first release has no web UI."""
-    missing = {"error": {"code": "no_such_path", "message": "there is nothing at this path", "hint": "", "field": ""}}
-    agent.will_respond("POST", "/v1/login-links", type("Reply", (), {"status": 404, "value": missing, "headers": {}})())
-    result = cli("ui")
-    assert result.exit_code != 0
-    assert "has no web UI; upgrade meshcron" in result.stderr
-
-
 @pytest.mark.parametrize("page", ["http://192.0.2.7:8080", "https://cron.example.org"])
 @pytest.mark.parametrize("is_local", [True, False])
 def test_the_login_link_uses_the_public_url_only_for_the_local_agent(

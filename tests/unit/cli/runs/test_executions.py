@@ -41,7 +41,7 @@ def execution(execution_id: str, **more: Any) -> dict[str, Any]:
 
 @pytest.fixture(autouse=True)
 def a_job(agent: Any) -> None:
-    agent.jobs["hello"] = {"name": "hello", "status": ""}
+    agent.jobs["hello"] = make_job("hello")
 
 
 def rows(output: str) -> list[list[str]]:
@@ -254,9 +254,9 @@ def test_kill_cancels_waiting_runs_before_running_ones(cli: Any, agent: Any) -> 
     agent.executions = [execution("4-one", status="running")]
     result = cli("kill", "hello", "--json")
     assert json.loads(result.stdout) == [
-        {"run_id": "run-8", "executions": []},
-        {"run_id": "run-9", "executions": []},
-        {"run_id": "run-1", "executions": ["4-one"]},
+        {"run_id": "run-8", "executions": [], "offline": {}},
+        {"run_id": "run-9", "executions": [], "offline": {}},
+        {"run_id": "run-1", "executions": ["4-one"], "offline": {}},
     ]
     agent.waiting = ["run-9"]
     result = cli("kill", "hello")
@@ -402,7 +402,7 @@ def test_the_output_command_finds_an_execution_by_its_id_without_the_job_name(cl
     agent.executions.append(execution(execution_id, job_name="other"))
     assert "the jobs hello, other each have" in cli("output", execution_id).stderr
     # A job whose name looks like an ID takes precedence.
-    agent.jobs[execution_id] = {"name": execution_id, "status": ""}
+    agent.jobs[execution_id] = make_job(execution_id)
     assert "has not run yet" in cli("output", execution_id).stderr
 
 
@@ -435,3 +435,20 @@ def test_a_queued_run_has_no_output_but_can_be_canceled_by_id(cli: Any, agent: A
     agent.goes_on, agent.waiting = True, ["7-m9"]
     assert "7-m9 is queued, and has no output yet" in cli("output", "7-m9").stderr
     assert cli("kill", "hello", "7-m9").stdout == "Canceled waiting run 7-m9.\n"
+
+
+def test_kill_refuses_an_execution_id_that_two_jobs_share(cli: Any, agent: Any) -> None:
+    """In the stored rows of early releases, jobs that were due together have executions with the same ID. `kill ID` is
+    then refused, even after one of them has ended. `kill JOB ID` kills only that job's execution."""
+    shared = "1798270585000000000-one"
+    agent.jobs["other"] = make_job("other")
+    agent.executions = [execution(shared, status="running"), execution(shared, job_name="other", status="running")]
+
+    def states() -> list[str]:
+        return [each["status"] for each in agent.executions]
+
+    result = cli("kill", shared)
+    assert (result.exit_code, states()) == (2, ["running", "running"])
+    assert f"the jobs hello, other each have an execution {shared}" in result.stderr
+    assert cli("kill", "other", shared).stdout.startswith(f"Sent SIGTERM to {shared} of job other.")
+    assert (cli("kill", shared).exit_code, states()) == (2, ["running", "killed"])

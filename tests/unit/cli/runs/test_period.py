@@ -10,8 +10,6 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.runs import period
-from meshcron.cli.runs.period_plan import AS_OF_PROTOCOL, STATES_PROTOCOL
-from meshcron.formats.protocol import Change
 from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
 
 DAYS = [f"2026-01-0{day}T03:00:00Z" for day in (1, 2, 3)]
@@ -42,7 +40,8 @@ def three_days(agent, monkeypatch):
         monkeypatch.setattr(module, "RETRY_SECONDS", 0)
     agent.jobs["export"] = make_job("export", dependent_jobs=["upload", "off"])
     agent.jobs |= {"upload": make_job("upload"), "off": make_job("off", disabled=True)}
-    agent.will_respond("GET", TIMES, Reply(200, [{"at": at, "succeeded": at == DAYS[0]} for at in DAYS]))
+    times = [{"at": at, "logical_time": at, "state": "done" if at == DAYS[0] else "gap"} for at in DAYS]
+    agent.will_respond("GET", TIMES, Reply(200, times))
     agent.will_respond("POST", START)
     for number, at in enumerate(DAYS):
         job = make_job("export", as_of=at, backfill=at != DAYS[-1], warnings=["careful"])
@@ -214,20 +213,9 @@ def test_again_takes_the_id_of_a_run_or_an_execution_of_that_job_only(cli, agent
     assert [one.body for one in starts(agent)] == [{"only_failed": True}]
 
 
-@pytest.mark.parametrize("option", ["--as-of", "--since"])
-def test_an_agent_without_the_routes_is_named(cli, agent, option):
-    for method, path in (("POST", START), ("GET", TIMES)):
-        agent.will_respond(method, path, refused(404, "no_such_path", "this path does not exist"))
-    assert f"{option} needs a newer version of meshcron on one;" in cli("run", "export", option, "1d").stderr
-
-
 def test_history_shows_the_time_of_a_backfill_only_on_a_terminal(cli, agent, terminal, now_us):
     agent.executions = [make_execution("export", "1-one")]
     piped = cli("history").stdout
     agent.executions[0] |= {"as_of": DAYS[0], "backfill": True}
     assert cli("history").stdout == piped
     assert "backfill for 2026-01-01 03:00:00Z" in terminal("history", "--utc")
-
-
-def test_the_command_line_asks_for_the_protocols_that_introduced_its_options():
-    assert (AS_OF_PROTOCOL, STATES_PROTOCOL) == (Change.RERUNS, Change.LOGICAL_TIMES)

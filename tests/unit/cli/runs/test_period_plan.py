@@ -95,14 +95,6 @@ def test_a_day_without_a_time_is_an_error(cli, day):
     assert (result.exit_code, f"has no past scheduled time on {day}" in result.stderr) == (3, True)
 
 
-@pytest.mark.parametrize("options", [("--day", "2026-01-01"), ("--since", "2026-01-01", "--only-failed")])
-def test_an_agent_that_reports_no_states_is_named(cli, agent, options):
-    agent.will_respond("GET", TIMES, Reply(200, [{"at": DAYS[0], "succeeded": False}]))
-    result = cli("run", "export", *options, "--yes")
-    assert (result.exit_code, started(agent)) == (2, [])
-    assert "needs a newer version of meshcron on one;" in result.stderr
-
-
 def test_only_failed_starts_the_gaps_and_names_a_partly_done_time(cli, agent):
     listings(agent, "done partial gap", "gap")
     result = cli(*GAPS)

@@ -170,6 +170,7 @@ def test_the_removal_of_an_ephemeral_job_counts_as_success(cli: Any, agent: Any)
     """An ephemeral job and its run are deleted when the run succeeds, so `run --wait` exits with code 0."""
     script_polls(agent, lambda: agent.executions.append(execution(status="running")), agent.executions.clear)
     agent.jobs["hello"] |= {"ephemeral": True}
+    agent.outcome = "success"
     result = cli("run", "hello", "--wait")
     assert (result.exit_code, result.stderr) == (
         0,

@@ -14,6 +14,7 @@ PATH = "/v1/stats/health"
 def summary(ok=0, *, attention=0, urgent=(), warnings=None, **others):
     jobs = [{"name": name, "health": {"status": status, "reason": "Why."}} for name, status in urgent]
     counts = {"total": ok + sum(others.values()), "ok": ok, "others": others, "needs_attention": attention}
+    counts |= {"groups": [], "ok_with_warning": 0, "warning_exit_codes": []}
     return Reply(200, counts | {"warnings": warnings or len(jobs), "urgent": jobs})
 
 
@@ -47,10 +48,6 @@ def summary_lines(result):
         ),
         (refused(403, "forbidden", "no"), ["The status of the jobs is unknown, because this token may not see jobs."]),
         (refused(503, "no_leader", "no leader"), ["The status of the jobs is unknown: no leader."]),
-        (
-            refused(404, "not_found", "no"),
-            ['The status of the jobs is unknown, because the agent has an older version. "meshcron ls" lists them.'],
-        ),
     ],
 )
 def test_status_begins_with_a_summary_of_job_health(cli, agent, reply, lines):
@@ -116,10 +113,10 @@ def test_the_status_of_a_removed_machine_does_not_call_the_others_offline(cli, a
 
 def test_only_a_terminal_shows_groups_of_failures(cli, terminal, agent):
     jobs = [{"name": name, "health": {"status": "failed", "reason": "Why."}} for name in "abcdefghijkz"]
-    old = {"total": 13, "ok": 0, "others": {"failed": 13}, "needs_attention": 13, "warnings": 13, "urgent": jobs[:10]}
+    ungrouped = summary(failed=13, attention=13, warnings=13).value | {"urgent": jobs[:10]}
     group = {"status": "timeout", "exit_code": None, "error": "db1 refused", "jobs": list("abcdefghijk")}
-    new = old | {"groups": [group], "ungrouped": jobs[-1:]}
-    agent.will_respond("GET", PATH, *(Reply(200, one) for one in (new, new, old)))
+    grouped = ungrouped | {"groups": [group], "ungrouped": jobs[-1:]}
+    agent.will_respond("GET", PATH, *(Reply(200, one) for one in (grouped, grouped, ungrouped)))
     assert terminal("status").splitlines()[1:4] == [
         "  failed  11 jobs timed out: db1 refused (a, b, c, d, e and 6 more)",
         "  failed  z: Why.",

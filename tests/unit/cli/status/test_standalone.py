@@ -183,13 +183,21 @@ def test_status_on_a_disconnected_worker_lists_its_standalone_jobs(cli: Any, age
     assert json.loads(cli("status", "--json").stdout) == state
 
 
-@pytest.mark.parametrize(("command", "path"), [("ls", "/v1/jobs"), ("pause backup", "/v1/pause")])
+@pytest.mark.parametrize(
+    ("command", "request_line"),
+    [
+        ("ls", "GET /v1/jobs"),
+        ("pause backup", "POST /v1/pause"),
+        ("pause --on one", "GET /v1/members"),
+        ("resume backup", "GET /v1/pause"),
+    ],
+)
 @pytest.mark.parametrize("jobs", [[], [LOCAL]])
 def test_a_no_leader_error_suggests_the_local_option_if_this_machine_has_standalone_jobs(
-    cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch, command: str, path: str, jobs: list[Any]
+    cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch, command: str, request_line: str, jobs: list[Any]
 ) -> None:
     monkeypatch.setattr(client, "LEADER_WAIT_SECONDS", 0.0)
-    agent.will_respond("GET", path, NO_LEADER)
+    agent.will_respond(*request_line.split(), NO_LEADER)
     agent.will_respond("GET", "/v1/local/jobs", Reply(200, jobs))
     result = cli(*command.split())
     assert (result.exit_code, LOCAL_COMMANDS in result.stderr) == (4, bool(jobs))
