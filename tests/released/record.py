@@ -70,7 +70,7 @@ from tests.simulation.combinations import log_at_protocol, whole_log
 from tests.simulation.health_seeds import run_health_seed
 from tests.unit.web.conftest import Browser
 
-SEEDS = (0, 1, 3, 4, 5, 6, 8, 12)
+SEEDS = (0, 1, 3, 4, 5, 6, 8, 10, 12)
 """Together, these simulated days set each field of a waiting run, and have each kind of report."""
 
 HEALTH_SEED = 2

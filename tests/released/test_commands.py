@@ -18,9 +18,9 @@ def test_ls_show_and_status_work_with_an_agent_of_the_last_release(tmp_path, old
     key_file.write_text(ClusterKey(os.urandom(SECRET_BYTES)).text)
     agent = OldAgent(tmp_path / "old", key_file, old_build)
 
-    def lines(*args, code=0):
+    def lines(*args):
         done = meshcron(*args, "--data-dir", agent.directory)
-        assert done.returncode == code, done.stderr
+        assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
 
     agent.start()
@@ -32,6 +32,6 @@ def test_ls_show_and_status_work_with_an_agent_of_the_last_release(tmp_path, old
         assert [line.split()[3] for line in lines("ls")[1:]] == ["failed", "success"]
         assert [line.split()[0] for line in lines("ls", "--status", "failed")[1:]] == ["bad"]
         assert ["status", "failed"] in [line.split() for line in lines("show", "bad")]
-        assert any("bad" in line and "failed" in line for line in lines("status", code=4))
+        assert any("bad" in line and "failed" in line for line in lines("status"))
     finally:
         agent.kill()

@@ -176,7 +176,7 @@ def test_jobs_without_health_records_get_them_from_their_history(release: Releas
     with stopped_agents(release, tmp_path, "data") as [voter]:
         voter.module = "tests.soon_raised"  # looks for overdue jobs at once
         voter.start()
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         wait_for(lambda: "recorded the status of the jobs from their history" in voter.log, "the health records")
 
         health = {one["name"]: one["health"] for one in voter.call("GET", "/v1/jobs")}
@@ -378,7 +378,7 @@ def test_an_upgraded_worker_reports_its_standalone_runs_from_before_the_upgrade(
 
         # The upgraded voter keeps its certificate, and starts a run that was waiting for a lock.
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
 
         def succeeded() -> list[dict[str, Any]]:
             return [one for one in voter.executions("snapshot") if one["success"]]
@@ -446,7 +446,7 @@ def test_the_unfinished_runs_of_0_3_0_continue_after_an_upgrade(tmp_path: Path) 
             containers.write("shop-db-1 shop db\n")
         voter.module = nas.module = "tests.soon_raised"
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         assert_shared_page_keeps_its_certificate(voter)
 
         assert results("both") == []
@@ -529,7 +529,7 @@ def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) 
 
         (tmp_path / "bin/containers").write_text("shop-db-1 shop db healthy\nstore-db-1 store db healthy\n")
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         assert_shared_page_keeps_its_certificate(voter)
         wait_for(lambda: results("snapshot") == [("success", "files vanished\n")], "the standalone run", 60)
         assert [(one["warning_exit_code"], one["cpu_ms"]) for one in voter.executions("snapshot")] == [(24, 2)]
@@ -594,7 +594,7 @@ def test_the_unfinished_runs_of_0_5_0_continue_after_an_upgrade(tmp_path: Path) 
         results = partial(results_of, voter)
         voter.module = laptop.module = "tests.soon_raised"
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         times = {"archive": MONDAY, "load": TUESDAY, "report": THURSDAY, "publish": THURSDAY}
         for name, time in times.items():
             wait_for(lambda name=name, time=time: results(name)[-1] == ("success", f"{time} nas\n"), name, 60)
@@ -661,9 +661,19 @@ def test_a_round_of_0_6_0_keeps_the_time_at_which_a_disabled_parent_is_expected(
 
 
 @pytest.mark.slow
+def test_the_result_of_a_parent_of_0_6_0_is_paired_with_the_next_time_of_the_other_parent(tmp_path: Path) -> None:
+    """`left` has succeeded at 09:13 on January 2, and `right` has the time 02:00."""
+    january_3 = "2027-01-03T02:00:00+09:00"
+    with upgraded(replace(R_AF91F863, restart_at="2027-01-03T03:00:00+09:00"), tmp_path) as voter:
+        assert results_of(voter, "merge") == []
+        voter.call("POST", "/v1/jobs/right/run-as-of", {"time": january_3})
+        wait_for(lambda: results_of(voter, "merge") == [success_for(january_3)], "the child of both parents")
+
+
+@pytest.mark.slow
 def test_the_unfinished_runs_of_0_6_0_continue_after_an_upgrade(tmp_path: Path) -> None:
-    """Three runs wait behind an interrupted one, an inherited run for a lock, and a child for its second parent. A
-    worker has a standalone run to report. Each keeps its logical time."""
+    """Three runs wait behind an interrupted one, and an inherited run for a lock. A worker has a standalone run to
+    report. Each keeps its logical time."""
     with stopped_agents(R_AF91F863, tmp_path, "data", "laptop") as (voter, laptop):
         results = partial(results_of, voter)
         voter.module = laptop.module = "tests.soon_raised"
@@ -672,7 +682,7 @@ def test_the_unfinished_runs_of_0_6_0_continue_after_an_upgrade(tmp_path: Path) 
         assert known_part(laptop.call("GET", "/v1/local/jobs"), recorded) == recorded
 
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         wait_for(lambda: results("snapshot") == [success_for("2027-01-02T09:14:09+09:00")], "the standalone run", 60)
         wait_for(lambda: results("update") == [success_for("2027-01-02T09:13:25+09:00")], "the inherited run", 60)
 
@@ -683,11 +693,6 @@ def test_the_unfinished_runs_of_0_6_0_continue_after_an_upgrade(tmp_path: Path) 
         assert [one["logical_time"] for one in by_start] == [live, june_2, june_3]
         # Three notifications were waiting. The interrupted runs of `slow` and `report` add two.
         assert [(one["waiting"], one["given_up"]) for one in voter.call("GET", "/v1/notify")] == [(5, 0)]
-
-        # A child gets the latest logical time of its round, which is that of `left`.
-        assert results("merge") == []
-        voter.call("POST", "/v1/jobs/right/run-as-of", {"time": "2027-01-02T02:00:00+09:00"})
-        wait_for(lambda: results("merge") == [success_for("2027-01-02T09:13:32+09:00")], "the child of both parents")
 
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_ephemeral_job_is_remembered(voter)

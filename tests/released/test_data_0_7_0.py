@@ -51,7 +51,7 @@ def test_the_rounds_and_the_waiting_run_of_0_7_0_continue_after_an_upgrade(tmp_p
         voter.module = branch.module = "tests.soon_raised"
         voter.start(*VOTER_FLAGS)
         branch.start(*BRANCH_FLAGS)
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter", WAIT_SECONDS)
+        voter.wait_until_ready()
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", WAIT_SECONDS)
 
         assert_rounds_are_kept(voter)

@@ -95,8 +95,8 @@ def start_cluster(voter: UpgradedAgent, member: UpgradedAgent) -> None:
     voter.module = member.module = "tests.soon_raised"
     voter.start(*VOTER_FLAGS)
     member.start(*MEMBER_FLAGS)
-    wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter", WAIT_SECONDS)
-    wait_for(lambda: member.client("GET", "/ready").status == 200, "a ready member", WAIT_SECONDS)
+    voter.wait_until_ready()
+    member.wait_until_ready()
     wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", WAIT_SECONDS)
 
 

@@ -44,7 +44,7 @@ def test_the_jobs_rounds_and_open_runs_of_0_9_0_continue_after_an_upgrade(tmp_pa
         worker.flags = tuple(flag.replace("role=web", "role=db") for flag in worker.flags)
         worker.start(*FLAGS["worker"], TZ=LOCAL_ZONE)
         for agent in (voter, worker):
-            wait_for(lambda agent=agent: agent.client("GET", "/ready").status == 200, "a ready agent", WAIT_SECONDS)
+            agent.wait_until_ready()
         assert voter.call("GET", "/v1/jobs/last")["retries"] == 2
 
         check_open_runs_end(voter)

@@ -133,7 +133,7 @@ def test_an_upgraded_voter_keeps_the_health_of_its_jobs_and_waits_for_a_sleeping
     second parent. The run on the sleeping machine stays open until that machine reports its process as gone."""
     with stopped_agents(SAMPLE, tmp_path, "data", "sleeper") as (voter, sleeper):
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         assert_new_data_is_kept(voter, "broken", "retried", "stale", "secret")
         assert [one["status"] for one in voter.executions("nap")] == ["running"]
 

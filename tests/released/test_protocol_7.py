@@ -166,7 +166,7 @@ def test_an_upgraded_voter_keeps_a_warning_and_records_the_end_of_a_reboot_job_a
     """The sleeping machine returns with a new boot, which also starts the `@reboot` job again."""
     with stopped_agents(SAMPLE, tmp_path, "data", "sleeper") as (voter, sleeper):
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         assert_new_data_is_kept(voter)
         assert [one["Name"] for one in voter.call("GET", "/v1/members") if one["refused"]] == ["four"]
 

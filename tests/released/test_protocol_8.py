@@ -121,7 +121,7 @@ def test_a_waiting_backfill_starts_after_the_upgrade_and_a_running_one_ends(tmp_
     """The sleeping machine has a new boot, so its backfill is lost and releases the lock. Neither is counted."""
     with stopped_agents(SAMPLE, tmp_path, "data", "sleeper") as (voter, sleeper):
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         sleeper.start(*FLAGS["sleeper"])
         statuses = ["success", "lost", "success"]
         wait_for(lambda: [one["status"] for one in voter.executions("archive")] == statuses, "the backfills")

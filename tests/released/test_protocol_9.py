@@ -11,14 +11,7 @@ from meshcron.core.catalog.state.finished import FINISHED, Finished
 from meshcron.formats.pending import Join, Progress, Round
 from meshcron.formats.pending_rows import row_of, value_of
 from meshcron.service.advice.one_shots import ALREADY_RUN
-from tests.released.sample import (
-    load,
-    pending_rows,
-    sample_of,
-    set_fields,
-    steps_of,
-    values_in,
-)
+from tests.released.sample import load, pending_rows, sample_of, set_fields, steps_of, values_in
 from tests.released.upgraded import upgraded
 
 SAMPLE = sample_of("0.6.0", 9)

@@ -25,16 +25,12 @@ def plain_credentials(agent: UpgradedAgent) -> set[bytes]:
     return found
 
 
-def start(agent: UpgradedAgent) -> None:
-    agent.start()
-    wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent", WAIT_SECONDS)
-
-
 @pytest.mark.slow
 def test_an_upgrade_erases_plain_credentials_and_the_receivers_survive_a_key_rotation(tmp_path: Path) -> None:
     with stopped_agents(R_8034C91, tmp_path, "data") as [agent]:
         assert plain_credentials(agent) == set(CREDENTIALS)
-        start(agent)
+        agent.start()
+        agent.wait_until_ready()
         wait_for(lambda: not plain_credentials(agent), "the erasure of the credentials", WAIT_SECONDS)
 
         key = new_key()
@@ -43,7 +39,8 @@ def test_an_upgrade_erases_plain_credentials_and_the_receivers_survive_a_key_rot
         assert done.returncode == 0, done
         agent.kill()
         (tmp_path / "new.key").replace(tmp_path / "cluster.key")
-        start(agent)
+        agent.start()
+        agent.wait_until_ready()
 
         receivers, recorded = agent.call("GET", "/v1/notify"), R_8034C91.responses["notify"]
         assert agent.call("GET", "/v1/")["mesh"]["fingerprint"] == key.fingerprint

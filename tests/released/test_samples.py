@@ -146,7 +146,7 @@ def test_an_upgraded_worker_runs_alone_and_later_reports_to_its_voter(sample, tm
         last_alone = local("local")["last_run"]["scheduled_at"]
 
         voter.start(*FLAGS["data"])
-        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        voter.wait_until_ready()
         wait_for(lambda: last_alone in {one["scheduled_at"] for one in voter.executions("local")}, "the reports")
         succeeded = [one for one in voter.executions("local") if one["status"] == "success"]
         ticks = [one["scheduled_at"] for one in succeeded]
