@@ -14,6 +14,7 @@ import pytest
 
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.field_types import Group
+from meshcron.domain.model import Status
 from meshcron.domain.notices import Receiver
 from meshcron.formats.rows import Row
 from meshcron.store.batch import fold
@@ -73,6 +74,16 @@ class SimulatedAgent(SimulatedApi):
 
     def run_jobs(self) -> None:
         self._world.run_for(3)
+        state = self._host.agent.state
+        if any(one.status is Status.RUNNING and state.jobs[one.uid].job.reboots for one in state.open.values()):
+            self._reboot()  # all other jobs wait for that
+
+    def _reboot(self) -> None:
+        self._host.crash()
+        self._host.processes.clear()
+        self._host.boot_start = self._host.starts_taken + 1
+        self._host.start()
+        led(self._world)
 
     def restart_after(self, days: int) -> None:
         self._host.crash()

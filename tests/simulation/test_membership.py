@@ -554,13 +554,14 @@ def test_a_returning_voter_finds_a_leader_that_joined_while_the_voter_was_offlin
     cut_off = follower(world)
     elect_unknown_leader(world, cut_off)
     # A member list does not change who votes. The voter learns that only from the log.
-    voters = cut_off.agent.ledger.voters
+    voters, last_index = cut_off.agent.ledger.voters, cut_off.agent.ledger.last_index
     news_times: dict[str, list[int]] = {}
 
     def hold(source: Host, target: Host, message: messages.Message) -> bool:
         if isinstance(message, messages.RosterNews) and target is cut_off:
             news_times.setdefault(source.name, []).append(world.now_us)
-            assert cut_off.agent.ledger.voters == voters, "hearsay changes who votes"
+            ledger = cut_off.agent.ledger
+            assert ledger.voters == voters or ledger.last_index > last_index, "hearsay changes who votes"
         return False
 
     world.hold = hold

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import HOST_TAG
 from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED
 from tests.simulation.condition_scenes import alerts, cluster, finish, records, start
-from tests.simulation.scenes import at_end, follower, formed_cluster, led, put, run_now, runs_of
+from tests.simulation.scenes import at_end, changed, follower, formed_cluster, led, put, run_now, runs_of
 
 KILLED, RUNNING = ("killed", MACHINE_RESTARTED), ("running", "")
 NAS = {"role": "nas"}
@@ -101,3 +102,21 @@ def test_a_reboot_waits_for_the_job_and_names_the_option_until_that_is_set():
     finish(world, reboot)
     world.run_for(3)
     assert (records(world, reboot), records(world, uid), alerts(world)) == ([("success", "")], [KILLED, RUNNING], [])
+
+
+def test_a_boot_that_is_decided_late_does_not_start_a_job_that_has_moved_to_other_machines() -> None:
+    """The first leader makes no decision about the run, so the next one finds it without a reason."""
+    world = formed_cluster(7)
+    worker = world.add({"role": "nas"}, can_vote=False)
+    worker.start()
+    world.run_for(3)
+    uid = put(world, "boot", "@reboot", tags=NAS)
+    with changed("meshcron.core.leader.waiting.decisions.Decisions.decide", lambda *_, **__: []):
+        worker.reboot(SECOND_US)
+        assert world.run_until(lambda: bool(led(world).agent.state.waiting), 20)
+        world.run_for(6)
+        put(world, "boot", "@reboot", tags={"role": "web"})
+        led(world).crash()
+    world.run_for(10)
+    assert not world.starts
+    assert [(one.status, one.reason) for one in runs_of(world, uid)] == [("skipped", NO_MATCH)]

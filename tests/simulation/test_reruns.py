@@ -7,7 +7,8 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from tests.simulation.scenes import START_BY_S, put
+from meshcron.formats import messages
+from tests.simulation.scenes import START_BY_S, led, put
 from tests.simulation.standalone_scenes import WORKERS, Site
 
 LOST = ("host1", 1, Status.LOST)
@@ -74,7 +75,12 @@ def test_the_rerun_of_a_job_for_all_machines_stays():
 def test_the_rerun_stays_on_a_machine_that_is_back():
     site = pool(2)
     uid = start(site)
+    # If its report overtakes its first heartbeat, the machine still counts as failed.
+    site.world.hold = lambda _source, _target, message: isinstance(message, messages.Result)
     site.power_cycle(20)
+    assert site.world.run_until(lambda: site.worker.node_id not in led(site.world).agent.ring.failed, 5)
+    site.world.hold = None
+    site.world.release()
     site.run(15)
     assert attempts(site, uid) == [LOST, ("host1", 2, Status.SUCCESS)]
 

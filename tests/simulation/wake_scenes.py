@@ -7,11 +7,12 @@ from datetime import UTC, datetime
 from string import digits
 
 from meshcron.core import effects
+from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats.wake import MAC_TAG, interfaces_of
 from tests.simulation.cluster import Cluster
-from tests.simulation.scenes import changed, voters_are
+from tests.simulation.scenes import ask, changed, led, voters_are
 
 OFFICE, CELLAR = "192.0.2.0/24", "198.51.100.0/24"
 
@@ -54,6 +55,8 @@ class Lan:
         """The job and its MESHCRON_WOKEN at each start of a command."""
         self.idled = []
         """The time and the host of each run of `when_idle`."""
+        response = ask(world, commands.WakeMember(led(world).name))
+        assert isinstance(response, commands.WakeResponse), response
         world.run_for(1.5)
 
     @staticmethod
