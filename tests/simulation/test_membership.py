@@ -558,10 +558,10 @@ def test_a_returning_voter_finds_a_leader_that_joined_while_the_voter_was_offlin
     news_times: dict[str, list[int]] = {}
 
     def hold(source: Host, target: Host, message: messages.Message) -> bool:
-        if isinstance(message, messages.RosterNews) and target is cut_off:
+        is_behind = cut_off.agent.ledger.last_index == last_index
+        if isinstance(message, messages.RosterNews) and target is cut_off and is_behind:
             news_times.setdefault(source.name, []).append(world.now_us)
-            ledger = cut_off.agent.ledger
-            assert ledger.voters == voters or ledger.last_index > last_index, "hearsay changes who votes"
+            assert cut_off.agent.ledger.voters == voters, "hearsay changes who votes"
         return False
 
     world.hold = hold

@@ -59,7 +59,7 @@ def test_a_started_run_wakes_its_machine_if_the_machine_suspends():
     assert (records(world, uid), len(lan.packets)) == (SUCCESS, 1)
 
 
-@pytest.mark.parametrize(("command", "after"), [("suspend", 0), ("suspend", 1), ("suspend", 5), ("poweroff", 1)])
+@pytest.mark.parametrize(("command", "after"), [("suspend", 0), ("suspend", 1.25), ("suspend", 5), ("poweroff", 1)])
 def test_a_manual_run_wakes_a_machine_that_its_when_idle_command_has_just_put_to_sleep(command, after):
     lan, world, nas, uid = woken_by_a_run()
     assert world.run_until(lambda: lan.idled, IDLE_S + 3)
