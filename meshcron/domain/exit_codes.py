@@ -44,8 +44,3 @@ def _code(execution: Mapping[str, Any]) -> int:
     if execution["signal"] is not None:
         return SIGNAL_BASE + int(execution["signal"])
     return int(execution["exit_code"] or JOB_FAILED)
-
-
-def is_deleted_by_success(outcome: str, job: Mapping[str, object]) -> bool:
-    """Whether a run that is gone has succeeded. Without the `outcome` of the API's error, that is only a guess."""
-    return outcome == "success" if outcome else bool(job.get("ephemeral"))

@@ -122,8 +122,8 @@ class Appended(Struct, frozen=True, tag="appended", kw_only=True):
     ok: bool
     match_index: int
     sent_boot_us: int
-    last_index: int = -1
-    """The last index of the sender's log, which may not be durable. Only used to detect data loss. -1 = not sent."""
+    last_index: int
+    """The last index of the sender's log, which may not be durable. Only used to detect data loss."""
     election_timeout_us: int = field(default=0, name="patience_us")
     """The sender's election timeout; 0 = it confirms none, and so counts with the default."""
 

@@ -164,7 +164,9 @@ class Crowd:
                     self._send_heartbeats(self.leader._heartbeats._latest)
                 case effects.Send(message=Append() as append):
                     index = append.prev_index + len(append.heads)
-                    ack = Appended(term=append.term, ok=True, match_index=index, sent_boot_us=append.sent_boot_us)
+                    ack = Appended(
+                        term=append.term, ok=True, match_index=index, last_index=index, sent_boot_us=append.sent_boot_us
+                    )
                     self._inbox.append(events.MessageReceived(effect.to, ack))
                 case effects.Send(message=messages.RosterNews() | messages.RosterChange() as news):
                     if id(news) not in sizes:

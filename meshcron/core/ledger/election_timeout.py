@@ -2,8 +2,7 @@
 
 The base timeout is `Timing.sticky_us`, 750 ms. A leader requests at least 938 ms, which allows fewer Appends. The
 timeout grows when busy processors or links slow the responses, so that a slow leader is not replaced and elections
-become rarer. The leader requests a timeout in each Append, and each voter confirms the value in its response. An older
-release confirms nothing, and is assumed to use the base timeout.
+become rarer. The leader requests a timeout in each Append, and each voter confirms the value in its response.
 """
 
 from __future__ import annotations

@@ -376,7 +376,7 @@ class Replication:
                 progress.snapshot = progress.arrived = False
                 self._advance_match(progress, message.match_index, turn)
                 progress.next_index = message.match_index + 1
-            elif progress.arrived and 0 <= message.last_index < raft.log.base_index:
+            elif progress.arrived and message.last_index < raft.log.base_index:
                 # A follower reports a received snapshot even before it is durable, so this one restarted and lost it.
                 # Send another one.
                 progress.snapshot = progress.arrived = message.sent_boot_us <= progress.arrived_beat_us
@@ -431,7 +431,7 @@ class Replication:
         Within a term, a follower's log never shrinks below what it acknowledged to the leader. A response to an Append
         that was sent before the leader learned `match_index` may simply be delayed, and proves nothing.
         """
-        return 0 <= message.last_index < progress.match_index and message.sent_boot_us > progress.matched_boot_us
+        return message.last_index < progress.match_index and message.sent_boot_us > progress.matched_boot_us
 
     def _exclude_follower(self, node_id: str, progress: Progress, turn: Turn) -> None:
         """Exclude a follower that has lost entries, and perhaps its vote, for the rest of the term, and raise an

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, Heartbeat, Hello, MemberInfo, Profile
+from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, Hello, MemberInfo, Profile
 
 HOST_CHARS_MAX = 255
 """The maximum length of a host, which is that of a DNS name. The hosts of all members share one message, so an
@@ -136,14 +136,6 @@ def seen_at(hello: Hello, host: str) -> Hello:
     """
     addresses = _with(hosts_of(hello.profile), host)
     return replace(hello, profile=replace(hello.profile, addresses=addresses))
-
-
-def normalized_heartbeat(beat: Heartbeat) -> Heartbeat:
-    """Convert a heartbeat from meshcron's first release to the current format. Other heartbeats are returned unchanged.
-
-    That release does not send the field `unheard`, so the field is filled from `suspects`.
-    """
-    return replace(beat, unheard=beat.suspects) if beat.suspects and not beat.unheard else beat
 
 
 def is_loopback(host: str) -> bool:

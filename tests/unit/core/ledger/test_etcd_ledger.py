@@ -199,7 +199,7 @@ def test_on_etcd_an_entry_is_committed_only_when_etcd_confirms_it() -> None:
     """The entry is on the leader's disk, but is neither applied nor sent to followers before etcd confirms it."""
     node = leader()
     node.propose()
-    node.hear("a", Appended(term=2, ok=True, match_index=5, sent_boot_us=node.now_us))
+    node.hear("a", Appended(term=2, ok=True, match_index=5, last_index=5, sent_boot_us=node.now_us))
     assert (node.applied, node.sent_indexes()) == ([4], set())
     node.confirm()
     assert (node.applied, node.sent_indexes()) == ([4, 5], {5})
@@ -480,12 +480,12 @@ def test_a_new_leader_trusts_the_clocks_of_a_majority_of_voters_over_the_clock_o
 
 def test_the_leader_hands_over_only_after_all_its_entries_are_committed() -> None:
     node = leader()
-    node.hear("b", Appended(term=2, ok=True, match_index=4, sent_boot_us=node.now_us))
+    node.hear("b", Appended(term=2, ok=True, match_index=4, last_index=4, sent_boot_us=node.now_us))
     node.propose()
     node.do(lambda turn: node.ledger.hand_over("b", turn))
     node.confirm()
     assert effects.Send("b", TakeOver(2)) not in node.effects
-    node.hear("b", Appended(term=2, ok=True, match_index=5, sent_boot_us=node.now_us))
+    node.hear("b", Appended(term=2, ok=True, match_index=5, last_index=5, sent_boot_us=node.now_us))
     assert (node.effects[-2:], node.ledger.leads) == (
         [effects.RevokeLease(lease=LEASE), effects.Send("b", TakeOver(2))],
         False,

@@ -569,9 +569,8 @@ def test_a_follower_that_lost_acknowledged_entries_no_longer_counts_toward_the_m
         ack(ok=False, match=2, sent_us=1_000_000, last=2),
         ack(ok=False, match=1, sent_us=1_500_000, last=8),
         ack(ok=True, match=2, sent_us=1_500_000, last=3),
-        ack(ok=False, match=2, sent_us=1_500_000, last=-1),
     ],
-    ids=["sent before we knew", "other entries follow", "an old append again", "not told"],
+    ids=["sent before we knew", "other entries follow", "an old append again"],
 )
 def test_the_leader_does_not_conclude_from_an_ambiguous_reply_that_a_follower_lost_entries(reply: Appended) -> None:
     """A follower has acknowledged entry 3. Then the leader gets a reply that only seems to contradict that, such as a
