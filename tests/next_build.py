@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.daemon import assembly, checks
@@ -23,6 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded, MetaRow
+from meshcron.migrations.catalog import MigratingCatalog
 from tests import short_timers
 
 
@@ -53,7 +53,7 @@ TOO_OLD = f"the cluster speaks protocol {NEXT.protocol}, this agent only {PROTOC
 """The error of this build when it meets data of the next build."""
 
 
-class NextCatalog(Catalog):
+class NextCatalog(MigratingCatalog):
     """A catalog that applies the new kind and the new field."""
 
     def _route(self, entry: Entry) -> object:
@@ -69,9 +69,8 @@ class NextCatalog(Catalog):
 class NextAgent(Agent):
     """Writes a remark and a signature in each term in which it leads."""
 
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, protocol_schema=NEXT), loaded)
-        self._catalog = NextCatalog(self.state)
+    def __init__(self, settings: Settings, loaded: Loaded, _catalog: object = None) -> None:
+        super().__init__(replace(settings, protocol_schema=NEXT), loaded, NextCatalog)
         self._written_term = 0
 
     def _finish(self, turn: Turn) -> None:

@@ -24,6 +24,7 @@ from meshcron.domain.model import Token
 from meshcron.files import probe_journal
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.rows import Loaded
+from meshcron.migrations.catalog import MigratingCatalog
 from meshcron.net.keys import CurvePair
 from meshcron.runtime.certificates import ServedCertificates
 from meshcron.runtime.cleanup import Cleanup
@@ -105,7 +106,7 @@ def build(context: Context, loaded: Loaded) -> Parts:
     processes, writer = _processes(context, on_event), _writer(context, on_persisted)
     mesh = _mesh(context, writer)
     endpoint = mesh.open()
-    agent = Agent(_settings(context, loaded, local, wall_us, endpoint), loaded)
+    agent = Agent(_settings(context, loaded, local, wall_us, endpoint), loaded, MigratingCatalog)
     cleanup = _cleanup(context, agent, processes)
     etcd = etcd_wiring.performer(context.config, context.keys.vault, writer)
     driver = Driver(

@@ -64,10 +64,11 @@ class Readiness:
             if why and is_news and waited > LOG_WAIT_SECONDS and not agent.stands_alone:
                 log.info("not ready yet", why=why)
                 logged, logged_blocked = True, is_blocked
-            if not why and (not agent.leading or self._is_known(self._data_dir / LOCAL_FILE)):
+            is_converting = agent.leading and self._status.is_converting()
+            if not (why or is_converting) and (not agent.leading or self._is_known(self._data_dir / LOCAL_FILE)):
                 self._drop_unused_token()
                 return
-            if waited > READY_SECONDS and agent.stands_alone:
+            if waited > READY_SECONDS and agent.stands_alone and not is_converting:
                 raise StartRefused(
                     f"{self._data_dir}: the disk did not respond within {READY_SECONDS:g} s; check the disk"
                 )

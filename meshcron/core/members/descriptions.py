@@ -7,13 +7,14 @@ It can also raise the protocol of a cluster whose members are never online toget
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 from msgspec import Struct
 
 from meshcron.core.turn import Turn
 from meshcron.formats.messages import Profile
+from meshcron.formats.protocol import is_outdated
 from meshcron.formats.rows import Drop, MetaRow
 
 KEY = "heard "
@@ -26,7 +27,7 @@ _encoder = msgspec.json.Encoder()
 
 
 class Description(Struct, frozen=True, array_like=True):
-    """What a member last reported. Agents before protocol 5 read and write only the first two fields."""
+    """What a member last reported. A row from before protocol 5 has only the first two fields."""
 
     tags: dict[str, str]
     facts: dict[str, str]
@@ -49,11 +50,20 @@ class Descriptions:
         self._trial_us = trial_us
         self._known: dict[str, Description] = {}
         self._unsaved_us: dict[str, int] = {}
+        self.outdated: set[str] = set()
+        """The node ids of the members whose messages are dropped, because they are older than the last release."""
         self.load(meta)
 
     def load(self, meta: Mapping[str, str]) -> None:
         """Load the cache from the `meta` rows of the database or of a snapshot."""
         self._known = {key[len(KEY) :]: _decoder.decode(text) for key, text in meta.items() if key.startswith(KEY)}
+
+    def presume_outdated(self, node_ids: Iterable[str]) -> None:
+        """Count members as outdated until they report their version, unless a current one is stored."""
+        for node_id in node_ids:
+            known = self._known.get(node_id)
+            if known is None or is_outdated(known.protocol):
+                self.outdated.add(node_id)
 
     def of(self, node_id: str) -> Description | None:
         """Return what a member last reported, or None if it never has."""

@@ -8,13 +8,13 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state import digest
 from meshcron.core.catalog.state.audit_log import AuditLog, record_of, with_revisions
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import KeyedRow, Loaded, LogCut, LogRow, MetaRow, Row
+from meshcron.migrations.catalog import MigratingCatalog
 from meshcron.runtime.credentials import new_identity
 from meshcron.runtime.peers.snapshots import catalog_of
 from meshcron.runtime.recovery import marker
@@ -47,7 +47,7 @@ def replay(snapshot: list[KeyedRow], log: Sequence[LogRow]) -> Replayed:
 def _apply(loaded: Loaded, log: Sequence[LogRow]) -> Replayed:
     """Apply the entries of `log` that `loaded` does not include yet."""
     state = State.load(loaded)
-    catalog, audit = Catalog(state), AuditLog(loaded.meta)
+    catalog, audit = MigratingCatalog(state), AuditLog(loaded.meta)
     rows: list[Row] = []
     for row in log:
         if row.index <= state.applied.index:

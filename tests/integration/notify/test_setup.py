@@ -17,7 +17,7 @@ from tests import shared_clock
 from tests.certificates import dated_certificate
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
+from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, RealCluster
 from tests.integration.notify.loopback import Hook, Mailbox
 from tests.ports import HERE
 
@@ -32,6 +32,8 @@ The meshcron cluster of server needs attention.
 A lasting problem is reported three times: after a day, a week and a month.
 Read more: meshcron status, on the machine concerned
 """
+
+REFUSED = "the cluster has refused pc, because its version of meshcron is too old"
 
 
 def test_the_expired_certificate_of_a_worker_is_mailed_after_a_day(tmp_path: Path) -> None:
@@ -58,6 +60,48 @@ def test_the_expired_certificate_of_a_worker_is_mailed_after_a_day(tmp_path: Pat
         assert box.mails[0]["Subject"] == "The meshcron cluster of server needs attention"
         assert box.mails[0].get_content() == MAIL.format(chain=chain)
         assert not (pc.directory / watch.FILE).exists()
+
+
+def test_a_machine_that_is_refused_for_its_version_is_reported_once_and_rejoins_after_its_upgrade(
+    tmp_path: Path,
+) -> None:
+    clock = shared_clock.SharedClock(tmp_path / "clock")
+    with Mailbox() as box, closing(RealCluster(tmp_path, ["server", "pc"])) as cluster:
+        server, pc = cluster.agents
+        pc.flags += ("--voter", "never", "--sometimes-offline")
+        server.module = shared_clock.MODULE
+        server.spawn(**{shared_clock.VARIABLE: str(clock.file)})
+        server.wait()
+        pc.start()
+        cluster.heal(voters=1, seconds=FORM_SECONDS)
+        on_server, members = ("--data-dir", server.directory), server.members
+        cli("notify", "add", "me", "me@example.org", "--server", f"smtp://{HERE}:{box.port}", *on_server)
+
+        pc.stop()
+        pc.module = "tests.outdated_build"
+        pc.spawn()
+        wait_for(lambda: "upgrade meshcron on" in pc.log, "the refusal", FORM_SECONDS)
+        wait_for(lambda: REFUSED in cli("status", *on_server), "the warning")
+        assert REFUSED in cli("doctor", *on_server, code=1)
+
+        def pass_time(seconds: float) -> bool:
+            clock.jump_to(clock.now() + seconds)
+            return bool(box.mails)
+
+        began = clock.now()
+        wait_for(lambda: pass_time(2), "the mail", FORM_SECONDS)
+        assert clock.now() - began < 1800
+        [mail] = box.mails
+        assert REFUSED in mail.get_content()
+        assert "three times" not in mail.get_content()
+
+        if pc.running:
+            pc.stop()
+        pc.module = SHORT_TIMERS
+        pc.start()
+        wait_for(lambda: REFUSED not in cli("status", *on_server), "the end of the warning", FORM_SECONDS)
+        assert {member["id"] for member in server.members} == {member["id"] for member in members}
+        assert len(box.mails) == 1
 
 
 def test_a_kill_counts_as_a_crash_but_a_restart_does_not(tmp_path: Path) -> None:

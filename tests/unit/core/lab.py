@@ -21,6 +21,7 @@ from meshcron.domain.suspensions import Suspect
 from meshcron.formats import rows
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.messages import Message
+from meshcron.migrations.catalog import MigratingCatalog
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
 
@@ -129,7 +130,7 @@ class Lab:
         self._unsynced.clear()
         self._held.clear()
         self._inbox.clear()
-        self.agent = Agent(settings, self.disk.load())
+        self.agent = Agent(settings, self.disk.load(), MigratingCatalog)
         self.agent.runner.early.lead_us = 0  # tests/simulation has processes that wait at a start barrier
         self._perform(self.agent.start(self.now()))
         self._drain()

@@ -40,6 +40,15 @@ def test_a_problem_must_last_a_day_and_is_new_after_30_days(absent: Collection[i
     assert sent_days(ReminderSchedule(), absent) == expected
 
 
+def test_an_urgent_problem_is_sent_at_once_and_only_once() -> None:
+    schedule, refused, hours = ReminderSchedule(), LastingProblem("", "refused pc", "too old", is_urgent=True), []
+    for hour in range(40 * 24):
+        if due := schedule.observe([refused], [], hour * HOUR_US):
+            schedule.record_acceptance(due, hour * HOUR_US)
+            hours.append(hour)
+    assert hours == [0]
+
+
 def test_the_problem_of_a_silent_machine_is_neither_sent_nor_forgotten() -> None:
     assert sent_days(ReminderSchedule(), silent=range(2, 60)) == [1, 60, 83]
 

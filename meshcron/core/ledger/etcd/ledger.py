@@ -61,6 +61,8 @@ class EtcdLedger(BaseLedger):
         raft = RaftState(settings.node_id, settings.timing, schema, loaded.ballot, loaded.log, applied)
         super().__init__(raft, CommittedReplication(raft), loaded, schema, host.protocol)
         self._election = EtcdElection(raft, settings, host, self._replication.is_disk_stalled)
+        self._is_erased = False
+        """True if etcd may still have entries that this agent has erased. It replaces them when it leads."""
 
     # Status queries
 
@@ -127,14 +129,16 @@ class EtcdLedger(BaseLedger):
     # Entries
 
     def send(self, turn: Turn, others: frozenset[str], cluster_us: int) -> None:
-        if self.leads and self._election.writer is not None:
-            self._election.writer.flush(turn)
+        writer = self._election.writer
+        if self.leads and writer is not None:
+            writer.needs_snapshot |= self._is_erased
+            self._is_erased = False
+            writer.flush(turn)
         super().send(turn, others, cluster_us)
 
     def erase(self, index: int, turn: Turn) -> None:
         super().erase(index, turn)
-        if self._election.writer is not None:
-            self._election.writer.needs_snapshot = True  # it replaces the entries and the older snapshot in etcd
+        self._is_erased = True
 
     # Events
 
