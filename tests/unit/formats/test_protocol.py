@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.config import KEYS
-from meshcron.domain.model import Job, Resource
+from meshcron.domain.model import Job, Token
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, JobPut, Noop, Pause, ProtocolVersion, chain
@@ -36,13 +36,13 @@ def disk(body: bytes = b"", **meta: str) -> Loaded:
     )
 
 
-def test_old_and_new_builds_both_decode_entries_of_the_first_protocol() -> None:
+def test_old_and_new_builds_both_decode_entries_of_the_older_protocol() -> None:
     """A newer build has added a field to a kind of log entry. Both builds can still decode an entry without that field,
-    and the entry still requires only the first protocol."""
+    and the entry does not need the new protocol."""
     for entry in (Noop(1, 2, 3), Pause(paused=True, wall_us=1), ProtocolVersion(PROTOCOL_SCHEMA.protocol)):
         body = entries.encode(entry)
         assert PROTOCOL_SCHEMA.decode(body) == entry
-        assert NEXT.needs(NEXT.decode(body)) == FIRST
+        assert not NEXT.is_new(NEXT.decode(body))
 
 
 @pytest.mark.parametrize(
@@ -82,9 +82,9 @@ def test_an_agent_refuses_a_stored_catalog_that_uses_a_newer_protocol() -> None:
 
 def test_new_entry_kinds_and_fields_need_the_new_protocol() -> None:
     """A new field needs the new protocol only in an entry that sets it."""
-    assert NEXT.needs(SignedNoop(1, 2, 3)) == FIRST
-    assert NEXT.needs(SignedNoop(1, 2, 3, "me")) == NEXT.protocol
-    assert NEXT.needs(Remark("hello")) == NEXT.protocol  # type: ignore[arg-type] # not in this build's union
+    assert not NEXT.is_new(SignedNoop(1, 2, 3))
+    assert NEXT.is_new(SignedNoop(1, 2, 3, "me"))
+    assert NEXT.is_new(Remark("hello"))
 
 
 def test_no_config_key_selects_the_protocol_version() -> None:
@@ -95,7 +95,7 @@ def test_no_config_key_selects_the_protocol_version() -> None:
 def test_a_new_job_field_requires_a_newer_protocol_only_if_it_is_set() -> None:
     """A log entry that contains a job requires the protocol of the job's fields. A field with its default value does
     not count."""
-    later = ProtocolSchema(2, entries.decode, fields={Job: {"retries": 2}})
+    later = ProtocolSchema(NEXT.protocol, entries.decode, new_fields={Job: ["retries"]})
     put = JobPut(
         job=Job(name="a", schedule="@daily"),
         seen_revision=0,
@@ -104,27 +104,12 @@ def test_a_new_job_field_requires_a_newer_protocol_only_if_it_is_set() -> None:
         cursor_wall_us=1,
         next_wall_us=2,
     )
-    assert later.needs(put) == FIRST
-    assert later.needs(replace(put, job=replace(put.job, retries=3))) == 2
-    assert later.needs(replace(put, job=replace(put.job, schedule="@daily; 0 12 * * *"))) == 5
+    assert not later.is_new(put)
+    assert later.is_new(replace(put, job=replace(put.job, retries=3)))
 
 
-@pytest.mark.parametrize(
-    ("more", "protocol"),
-    [
-        ("", 3),
-        (', "on": ["failure", "long"]', 3),
-        (', "on": ["machine_down"]', 4),
-        (', "on": ["failure", "machine_up"]', 4),
-        (', "on": ["no_quorum"]', 4),
-        (', "on": ["no_quorum", "clock"]', 5),
-        (', "format": "slack"', 4),
-        (', "ca": "PEM"', 4),
-        (', "headers": [["A", "b"]]', 4),
-    ],
-)
-def test_a_new_receiver_field_requires_a_newer_protocol_only_if_it_is_set(more: str, protocol: int) -> None:
-    """A leader with an older protocol would ignore the new field, and send a different notification than the user
-    configured."""
-    body = f'{{"kind": "webhook", "to": "https://example.org/"{more}}}'
-    assert PROTOCOL_SCHEMA.needs(entries.ResourcePut(Resource("receiver", "chat", body))) == protocol
+def test_a_new_token_field_requires_a_newer_protocol_only_if_it_is_set() -> None:
+    later = ProtocolSchema(NEXT.protocol, entries.decode, new_fields={Token: ["parent"]})
+    token = Token(id="a", name="a", role="viewer", sha256="", created_wall_us=1)
+    assert not later.is_new(entries.TokenPut(token))
+    assert later.is_new(entries.TokenPut(replace(token, parent="b")))
