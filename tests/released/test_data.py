@@ -38,6 +38,7 @@ from tests.released.releases import (
     Release,
     releases_since,
 )
+from tests.released.replicas import stored_protocol
 from tests.released.sample import FLAGS, MONDAY, THURSDAY, TUESDAY, load, served_certificate
 from tests.released.upgraded import (
     UpgradedAgent,
@@ -127,7 +128,7 @@ def assert_shared_page_keeps_its_certificate(voter: UpgradedAgent) -> None:
 
 def test_a_cluster_has_the_protocol_of_the_last_release_as_soon_as_it_is_ready(agent: UpgradedAgent) -> None:
     """It does not wait for its offline machines."""
-    assert agent.call("GET", "/v1/")["mesh"]["protocol"] == OLDEST
+    assert stored_protocol(agent.directory) == OLDEST
 
 
 def test_jobs_keep_their_settings_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
@@ -543,7 +544,7 @@ def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: results("moved") == [("success", "rows of store-db-1\n")], "the new container", 90)
 
         assert [one["Name"] for one in voter.call("GET", "/v1/members") if one["refused"]] == ["old"]
-        assert voter.call("GET", "/v1/")["mesh"]["protocol"] == OLDEST
+        assert stored_protocol(voter.directory) == OLDEST
         assert voter.client("DELETE", "/v1/members/old").status == 202
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", 60)
         assert_health_is_kept(voter, "partial", "upload", "report", "nightly", "often")

@@ -21,7 +21,7 @@ from tests.integration.etcd.prefix import Prefix
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.ledgers import ETCD
 from tests.released.releases import RELEASED
-from tests.released.replicas import assert_no_replica_diverged
+from tests.released.replicas import assert_no_replica_diverged, stored_protocol
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
@@ -46,7 +46,7 @@ def assert_data_is_kept(agent: RealAgent) -> None:
         found = zip(agent.call("GET", path), saved, strict=True)
         assert [{key: one[key] for key in old} for one, old in found] == saved
     assert Client(agent.client.port, SAMPLE["token"])("GET", "/v1/jobs").status == 200
-    assert agent.call("GET", "/v1/")["mesh"]["protocol"] == OLDEST
+    assert stored_protocol(agent.directory) == OLDEST
 
 
 def new_results(agent: RealAgent) -> list[tuple[str, str, str]]:

@@ -7,6 +7,7 @@ import pytest
 from meshcron.formats.protocol import OLDEST
 from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import R_8034C91
+from tests.released.replicas import stored_protocol
 from tests.released.upgraded import upgraded
 
 pytestmark = pytest.mark.named
@@ -20,7 +21,7 @@ def test_data_of_protocol_4_is_loaded_completely(tmp_path):
     secret are intact, although the cluster key was rotated after the secret and the receiver were stored."""
     with upgraded(SAMPLE, tmp_path) as agent:
         mesh = agent.call("GET", "/v1/")["mesh"]
-        assert (mesh["protocol"], mesh["fingerprint"]) == (OLDEST, "6170d26ff3235db1")
+        assert (stored_protocol(agent.directory), mesh["fingerprint"]) == (OLDEST, "6170d26ff3235db1")
         assert mesh["last_backup"] == "2026-12-26T08:37:09.092620Z"
         [receiver] = agent.call("GET", "/v1/notify")
         assert (receiver["format"], receiver["header_names"]) == ("json", ["X-Key"])

@@ -12,7 +12,7 @@ from meshcron.formats.protocol import FIRST, OLDEST, PROTOCOL
 from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, MeshAgent, RealCluster, Watch
 from tests.released.releases import LAST_RELEASE, OldAgent
-from tests.released.replicas import assert_no_replica_diverged
+from tests.released.replicas import assert_no_replica_diverged, stored_protocol
 
 pytestmark = pytest.mark.slow
 
@@ -69,7 +69,9 @@ def upgrade_under_jobs(cluster: RealCluster, watch: Watch, name: str, *flags: st
 
 
 def wait_for_protocol(cluster: RealCluster, protocol: int) -> None:
-    wait_for(lambda: {one.mesh["protocol"] for one in cluster.agents} == {protocol}, "the protocol", FORM_SECONDS)
+    wait_for(
+        lambda: {stored_protocol(one.directory) for one in cluster.agents} == {protocol}, "the protocol", FORM_SECONDS
+    )
 
 
 def wait_for_leader(cluster: RealCluster, name: str) -> None:

@@ -69,9 +69,7 @@ class UpgradedAgent(RealAgent):
         super().start(*flags, **variables, **self._variables)
 
     def wait_until_ready(self) -> None:
-        """Also wait for the health records, which the leader derives if the data has none."""
         wait_for(lambda: self.client("GET", "/ready").status == 200, "a ready agent", WAIT_SECONDS)
-        wait_for(lambda: self.client("GET", "/v1/jobs").status != 503, "the health records", WAIT_SECONDS)
 
     def run_command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a meshcron command on the data directory, with the agent's clock and network, and wait for its end."""
