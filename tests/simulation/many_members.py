@@ -181,7 +181,7 @@ class Crowd:
         self._beats += 1
         pause_us = self._settings.timing.pause_us
         beats = pause_us // self._settings.timing.beat_us
-        common = replace(leaders, cluster_us=0, failed=(), may_pause=False, pause_us=pause_us)
+        common = replace(leaders, cluster_us=0, failed=(), pause_us=pause_us)
         node_ids, half = list(self.profiles), len(self.profiles) // 2
         for at in range(self._beats % beats, len(node_ids), beats):
             node_id = node_ids[at]
