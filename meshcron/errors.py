@@ -84,7 +84,7 @@ class UnknownExecution(NotFound):
     code = "unknown_execution"
 
     def __init__(self, name: str, remedy: str = "", *, outcome: str = "") -> None:
-        """`outcome` is that of a run whose job may be deleted: `success` or `unknown`. "" = the cluster keeps none."""
+        """`outcome` is that of a run whose job may be deleted: `success` or `unknown`. "" = it does not apply."""
         super().__init__("execution", name, remedy)
         self.outcome = outcome
 

@@ -39,7 +39,7 @@ def replicated_tables(data_dir: Path, local_keys: tuple[str, ...] = LOCAL_META_K
 
 
 def stored_protocol(data_dir: Path) -> int:
-    """The protocol in the database of a replica. The API never shows one below OLDEST."""
+    """The protocol in the database of a replica."""
     return protocol_of(dict(replicated_tables(data_dir)["meta"]))
 
 

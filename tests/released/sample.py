@@ -105,7 +105,18 @@ def write_logs(name: str, logs: Mapping[str, Sequence[Entry]], target: Path = RE
         label: [(encode(entry).decode(), rows) for entry, rows in zip(log, effects(log)[1], strict=True)]
         for label, log in logs.items()
     }
-    (target / f"logs-{name}.json.xz").write_bytes(lzma.compress(json.dumps(steps).encode()))
+    orders = {label: list(_row_orders(log)) for label, log in logs.items()}
+    for kind, content in (("logs", steps), ("row-order", orders)):
+        (target / f"{kind}-{name}.json.xz").write_bytes(lzma.compress(json.dumps(content).encode()))
+
+
+def _row_orders(log: Iterable[Entry]) -> Iterator[list[tuple[str, int]]]:
+    """For each entry, the type of each row and its position in the sorted rows, in the order of writing."""
+    catalog = Catalog(State())
+    for index, entry in enumerate(log, 1):
+        rows = catalog.apply(Committed(index, 1, index, entry))[1]
+        texts = sorted(map(msgspec.json.encode, rows))
+        yield [(type(row).__name__, texts.index(msgspec.json.encode(row))) for row in rows]
 
 
 def steps_of(sample: Release) -> list[Step]:

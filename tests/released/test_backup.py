@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.formats.protocol import OLDEST
 from tests.etcd import Etcd
-from tests.integration.agent.real_agent import RealAgent, meshcron
+from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
 from tests.released.releases import (
     R_07EB1C5E,
     R_3BABC4DC,
@@ -22,6 +23,7 @@ from tests.released.releases import (
     Release,
     releases_since,
 )
+from tests.released.replicas import stored_protocol
 from tests.released.upgraded import (
     assert_defaults_are_kept,
     assert_ephemeral_job_is_remembered,
@@ -31,6 +33,7 @@ from tests.released.upgraded import (
     assert_rounds_are_kept,
     known_part,
     recorded_export,
+    stopped_agents,
     upgraded,
 )
 from tests.unit.api.api_client import Client
@@ -113,3 +116,16 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         agent.call("POST", "/v1/jobs/secret/run?wait=20")
         after = agent.executions("secret")[-1]
         assert (after["id"] != before["id"], after["output"]) == (True, before["output"])
+
+
+def test_a_backup_of_protocol_4_is_converted_in_a_restore_as_a_new_cluster(tmp_path: Path) -> None:
+    with stopped_agents(R_AF03D821, tmp_path, "data") as [agent]:
+        agent.restore(R_AF03D821, "--as-new-cluster")
+        agent.flags = ()  # the new cluster has its own key
+        agent.start()
+        wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")
+        assert stored_protocol(agent.directory) >= OLDEST
+        assert agent.call("GET", "/v1/")["mesh"]["paused"]
+        assert agent.jobs() == [job["name"] for job in recorded_export(tmp_path)]
+        agent.add("fresh")
+        assert agent.call("POST", "/v1/jobs/fresh/run?wait=20")["status"] == "success"

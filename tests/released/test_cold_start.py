@@ -13,7 +13,7 @@ import pytest
 from meshcron.formats.protocol import OLDEST
 from tests.integration.agent.real_agent import wait_for
 from tests.released.cold_start import AGENTS, SAMPLE, flags, logged_starts
-from tests.released.replicas import wait_for_equal_tables
+from tests.released.replicas import stored_protocol, wait_for_equal_tables
 from tests.released.upgraded import WAIT_SECONDS, stopped_agents
 
 JOBS = ("everywhere", "left", "right", "child", "both", "flaky")
@@ -46,7 +46,7 @@ def test_three_voters_and_a_worker_end_with_equal_databases_and_double_no_run(tm
         voter = agents[order.index("one")]
         members = {(member["Name"], member["voter"], member["refused"]) for member in voter.call("GET", "/v1/members")}
         assert members == {(name, name != "worker", False) for name in AGENTS}
-        assert voter.call("GET", "/v1/")["mesh"]["protocol"] >= OLDEST
+        assert stored_protocol(voter.directory) >= OLDEST
         voter.call("POST", "/v1/pause")
         wait_for_equal_tables(tmp_path / name for name in AGENTS if name != "worker")
 

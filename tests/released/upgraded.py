@@ -96,13 +96,14 @@ class UpgradedAgent(RealAgent):
         client.token = (self.unpacked / token_file).read_text().strip()
         return client
 
-    def restore(self, release: Release) -> None:
+    def restore(self, release: Release, *flags: str) -> None:
         """Replace the data directory with the backup of the release. The passphrase opens its cluster key."""
         shutil.rmtree(self.directory)
         passphrase = self.unpacked / "passphrase"
         passphrase.touch(mode=0o600)
         passphrase.write_bytes(release.backup.with_suffix(".passphrase").read_bytes())
-        done = self.run_command("restore", release.backup, "--passphrase-file", passphrase, "--no-mdns", "--yes")
+        options = ("--passphrase-file", passphrase, "--no-mdns", "--yes", *flags)
+        done = self.run_command("restore", release.backup, *options)
         assert done.returncode == 0, done
 
 

@@ -158,7 +158,11 @@ def test_a_join_request_with_a_retired_key_is_not_admitted() -> None:
     profile = msgspec.structs.replace(known.profile(), node_id="f" * 32, name="newcomer", public_key="k" * 40)
     admitted = []
     for key in ("old", "new"):
-        led(world).give(MessageReceived(follower(world).node_id, messages.Admit(profile, gate_key=key)))
+        led(world).give(
+            MessageReceived(
+                follower(world).node_id, messages.Admit(profile, None, led(world).agent.state.roster_index, key)
+            )
+        )
         world.run_for(1)
         admitted.append(led(world).agent.state.member_of(profile.node_id) is not None)
     assert admitted == [False, True], "the old key admits a newcomer"

@@ -18,20 +18,20 @@ from meshcron.runtime import readiness
 from meshcron.runtime.credentials import ADMIN_FILE, admin_token, local_token
 from meshcron.runtime.readiness import READY_POLL_SECONDS, WAITING_POLL_SECONDS, Readiness
 from meshcron.runtime.shutdown import Shutdown
-from meshcron.runtime.status import AgentStatus
+from meshcron.runtime.status import CONVERTING, AgentStatus
 from tests.unit.core.disk import NODE
 from tests.unit.core.lab import Lab
 from tests.unit.runtime.samples import FACTS
 
 
-def wait(directory: Path, agent: object, why_not_ready: Callable[[], str | None]) -> list[str]:
+def wait(directory: Path, agent: object, why_not_ready: Callable[[], str | None], is_converting=bool) -> list[str]:
     """Wait until the agent is ready, and return its announcements.
     The test controls readiness through `why_not_ready`."""
     announced: list[str] = []
 
     async def scenario() -> None:
         stopping = Shutdown(asyncio.get_running_loop())
-        agent_status = SimpleNamespace(why_no_writes=why_not_ready, is_blocked=bool)
+        agent_status = SimpleNamespace(why_no_writes=why_not_ready, is_blocked=bool, is_converting=is_converting)
         ready = Readiness(directory, cast("Any", agent), cast("Any", agent_status))
         async with asyncio.timeout(10):
             await ready.wait(stopping, lambda: announced.append("here"))
@@ -55,6 +55,19 @@ def test_a_leader_is_not_ready_until_the_cluster_has_stored_its_local_token(tmp_
 
     # This leader waits for no other agent, so it does not write `agent.json` before it is ready.
     assert (wait(tmp_path, lab.agent, why_not_ready), len(checks)) == ([], 3)
+
+
+def test_a_leader_is_not_ready_until_it_has_converted_old_data(tmp_path: Path) -> None:
+    lab, is_converting = Lab().start(), [False, True, True]
+    lab.put("job", "@daily")
+    lab.ask(commands.PutToken(local_token(tmp_path, NODE, 7)))
+    wait(tmp_path, lab.agent, of_lab(lab), is_converting.pop)
+    assert is_converting == []
+
+    status = AgentStatus(lab.agent, FACTS, lab.now)
+    assert status.why_not_ready() is None
+    lab.agent.state.health.is_derived = False
+    assert status.why_not_ready() == CONVERTING
 
 
 @pytest.mark.parametrize("known", [True, False])

@@ -173,9 +173,9 @@ def test_a_machine_that_has_yet_to_catch_up_does_not_hide_a_failure(
 
 @pytest.mark.parametrize(
     ("outcome", "ephemeral", "status"),
-    [("success", False, "success"), ("unknown", True, ""), ("", True, "success"), ("", False, "")],
+    [("success", False, "success"), ("unknown", True, "")],
 )
-def test_a_deleted_job_has_succeeded_if_the_leader_says_so_or_else_if_it_is_ephemeral(
+def test_a_deleted_job_has_succeeded_only_if_the_leader_says_so(
     start: Serve, admin: Client, cluster: FakeCluster, outcome: str, ephemeral: bool, status: str
 ) -> None:
     cluster.add_job("a", ephemeral=ephemeral)

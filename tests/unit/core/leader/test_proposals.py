@@ -271,7 +271,7 @@ def test_a_member_is_removed_by_name_or_node_id(lab: Lab, by: str) -> None:
     assert not isinstance(lab.ask(commands.RemoveMember(by)), MeshcronError)
     lab.advance(5)
     assert [one.name for one in lab.agent.state.members.values()] == ["one"]
-    lab.hear(Admit(profile("third", "d" * 32)))
+    lab.hear(Admit(profile("third", "d" * 32), roster_index=lab.agent.state.roster_index))
     assert sorted(lab.agent.state.members) == [1, 3]
 
 
