@@ -136,7 +136,7 @@ def test_an_upgraded_voter_takes_no_entry_and_no_run_from_an_old_leader():
     world.run_for(10)
 
     assert (upgraded.agent.ledger.last_index, len(upgraded.disk.taken)) == (last_index, launched)
-    assert "is too old for this version; upgrade host" in upgraded.agent.refused
+    assert "is too old for this version; upgrade all machines" in upgraded.agent.refused
     assert upgraded.agent.protocol == OLD
     assert (led(world), world.halts) == (leader, {})
     assert successes(world, uid, leader) >= runs + 18

@@ -131,6 +131,10 @@ def _not_ready(report: Diagnosis, *, has_other_problem: bool) -> Finding:
         remedy = f'retire it with "meshcron uninstall". To add it again, {HOW_TO_REJOIN}'
         return Finding("quorum", "problem", f"not ready: {report.why_no_writes}", remedy)
 
+    if any(machine.refused and machine.voter for machine in report.machines):
+        remedy = 'follow the advice of the "versions" check'
+        return Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
+
     if has_other_problem:
         first_step = "fix the problems above first"
     elif report.on_etcd:

@@ -224,6 +224,7 @@ class SettingsPage(Page):
             "settings": self.context.settings,
             "members": members,
             "versions": {member.version for member in members if member.version},
+            "refused_names": [member.name for member in members if member.is_refused],
             "protocols": {member.protocol for member in members if member.protocol},
             **notify.form_values(),
             **overrides,

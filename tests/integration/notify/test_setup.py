@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import sys
+import time
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
@@ -62,46 +63,40 @@ def test_the_expired_certificate_of_a_worker_is_mailed_after_a_day(tmp_path: Pat
         assert not (pc.directory / watch.FILE).exists()
 
 
-def test_a_machine_that_is_refused_for_its_version_is_reported_once_and_rejoins_after_its_upgrade(
+def test_a_refused_machine_is_reported_once_also_by_the_next_leader_and_rejoins_after_its_upgrade(
     tmp_path: Path,
 ) -> None:
-    clock = shared_clock.SharedClock(tmp_path / "clock")
-    with Mailbox() as box, closing(RealCluster(tmp_path, ["server", "pc"])) as cluster:
-        server, pc = cluster.agents
+    with Mailbox() as box, closing(RealCluster(tmp_path, ["one", "two", "three", "pc"])) as cluster:
+        *voters, pc = cluster.agents
         pc.flags += ("--voter", "never", "--sometimes-offline")
-        server.module = shared_clock.MODULE
-        server.spawn(**{shared_clock.VARIABLE: str(clock.file)})
-        server.wait()
-        pc.start()
-        cluster.heal(voters=1, seconds=FORM_SECONDS)
-        on_server, members = ("--data-dir", server.directory), server.members
-        cli("notify", "add", "me", "me@example.org", "--server", f"smtp://{HERE}:{box.port}", *on_server)
+        cluster.start(voters=3)
+        leader = cluster.leader
+        on_leader, node_ids = ("--data-dir", leader.directory), {member["id"] for member in leader.members}
+        cli("notify", "add", "me", "me@example.org", "--server", f"smtp://{HERE}:{box.port}", *on_leader)
 
         pc.stop()
         pc.module = "tests.outdated_build"
         pc.spawn()
         wait_for(lambda: "upgrade meshcron on" in pc.log, "the refusal", FORM_SECONDS)
-        wait_for(lambda: REFUSED in cli("status", *on_server), "the warning")
-        assert REFUSED in cli("doctor", *on_server, code=1)
+        wait_for(lambda: box.mails, "the mail", FORM_SECONDS)
+        assert REFUSED in box.mails[0].get_content()
+        assert "three times" not in box.mails[0].get_content()
+        assert REFUSED in cli("status", *on_leader)
+        assert REFUSED in cli("doctor", *on_leader, code=1)
 
-        def pass_time(seconds: float) -> bool:
-            clock.jump_to(clock.now() + seconds)
-            return bool(box.mails)
-
-        began = clock.now()
-        wait_for(lambda: pass_time(2), "the mail", FORM_SECONDS)
-        assert clock.now() - began < 1800
-        [mail] = box.mails
-        assert REFUSED in mail.get_content()
-        assert "three times" not in mail.get_content()
+        files = [voter.directory / watch.FILE for voter in voters]
+        wait_for(lambda: all(file.exists() for file in files), "the schedule on each voter", watch.POLL_SECONDS + 20)
+        leader.stop()
+        wait_for(lambda: any(voter.running and voter.leader_name == voter.name for voter in voters), "a new leader")
+        time.sleep(watch.POLL_SECONDS + 1)  # the new leader would repeat the mail at its next look
 
         if pc.running:
             pc.stop()
         pc.module = SHORT_TIMERS
-        pc.start()
-        wait_for(lambda: REFUSED not in cli("status", *on_server), "the end of the warning", FORM_SECONDS)
-        assert {member["id"] for member in server.members} == {member["id"] for member in members}
-        assert len(box.mails) == 1
+        cluster.heal()
+        wait_for(lambda: not any(member["refused"] for member in leader.members), "the end of the refusal")
+        assert {member["id"] for member in leader.members} == node_ids
+        assert sum(REFUSED in mail.get_content() for mail in box.mails) == 1
 
 
 def test_a_kill_counts_as_a_crash_but_a_restart_does_not(tmp_path: Path) -> None:

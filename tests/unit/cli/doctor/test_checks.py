@@ -130,6 +130,12 @@ def test_doctor_names_the_settings_that_reach_a_moved_or_distant_voter(why, vote
     assert [key for key in ("join", "timing") if f"set {key} = " in finding.remedy] == expected
 
 
+def test_doctor_blames_the_versions_if_a_refused_voter_leaves_the_agent_without_a_leader():
+    report = replace(with_peer(voter=True, online=False, refused=True), why_no_writes="no leader at the moment")
+    [finding] = cluster.check_quorum(report, has_other_problem=True)
+    assert finding.remedy == 'follow the advice of the "versions" check'
+
+
 def test_doctor_finds_nothing_wrong_on_a_machine_behind_nat():
     own = replace(OWN, voter=False, leader=False, closed=True)
     other = MachineReport(id="3", name="three", closed=True, outbound=ports("wrong_key", "wrong_key", "wrong_key"))
