@@ -112,6 +112,22 @@ def test_a_rolling_reboot_waits_only_a_limited_time_for_the_jobs_of_a_busy_machi
     assert by_machine(world, reboot) == rest | {"laptop": ("success", "interrupted backup on laptop")}
 
 
+@pytest.mark.parametrize("max_parallel", [0, 1])
+def test_a_drained_sole_voter_reboots_after_a_machine_that_became_ready_meanwhile(max_parallel):
+    world, nas = cluster(voters=1, workers=("nas",))
+    world.lasts_us = 100 * SECOND_US
+    start(world, "backup", tags={"role": "server"})
+    world.lasts_us, world.conditions.passes = 1000, lambda host: host is not nas
+    reboot = start(world, "reboot", reboots=True, max_parallel=max_parallel, only_if="check")
+    world.run_for(5)
+    assert by_machine(world, reboot)["host0"] == ("armed", "waiting for backup on host0")
+    world.conditions.passes = lambda _host: True
+    world.run_for(200)
+    assert by_machine(world, reboot) == {"nas": SUCCESS, "host0": SUCCESS}
+    runs = {one.agent: one for one in runs_of(world, reboot)}
+    assert runs["nas"].finished_wall_us - SECOND_US // 10 <= runs["host0"].started_wall_us
+
+
 def test_the_next_tick_of_a_reboot_job_does_not_extend_its_wait_for_running_jobs():
     world, _, _ = home(1000)
     reboot = put(world, "reboot", "@every 20s", tags=NAS, reboots=True)
