@@ -122,7 +122,8 @@ class Crowd:
         """Have the leader admit one more member."""
         one = profile_of(len(self.profiles) + 2)
         self.profiles[one.node_id] = one
-        self._inbox.append(events.MessageReceived(self._settings.node_id, messages.Admit(one)))
+        request = messages.Admit(one, roster_index=self.leader.known.roster_index)
+        self._inbox.append(events.MessageReceived(self._settings.node_id, request))
 
     def lose_half(self) -> None:
         """Switch off the second half of the members. No voter is among them."""
