@@ -10,4 +10,4 @@ pytestmark = pytest.mark.browser
 
 def test_the_settings_page_warns_of_a_receiver_with_unencrypted_credentials(phone: Page) -> None:
     phone.goto("/ui/settings")
-    expect(phone.get_by_text("credentials are stored unencrypted").first).to_be_visible()
+    expect(phone.get_by_text("credentials are still stored unencrypted").first).to_be_visible()
