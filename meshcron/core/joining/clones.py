@@ -70,6 +70,8 @@ class Clones:
         - "unproven": the request may be an old, delayed one. The sender must return a fresh `nonce` as `echo`.
         - "waits": undecided, for example because the other process with this node id may have just exited.
         """
+        if not profile.start_id:
+            return ""  # not an agent, but a command that only asks (runtime/recovery/survivors.py)
         if profile.node_id == self._node_id:
             return self._classify_own(profile)
         beat = self._ring.beat_of(profile.node_id)

@@ -49,6 +49,7 @@ def copies() -> Clones:
         (start(7, "b"), "copy"),
         (start(8, "b"), "waits"),
         (start(6, "b"), "unproven"),
+        (start(7, ""), ""),
         (start(1, "b", "nobody heard"), ""),
         (start(3, "mine", "own"), ""),
         (start(4, "b", "own"), "copy"),
