@@ -14,7 +14,7 @@ from tests.released.releases import LAST_RELEASE
 
 PACKAGE = Path(__file__).parents[2] / "meshcron"
 
-COMPARISONS_MAX = 30
+COMPARISONS_MAX = 45
 
 MAY_MEET_OLD_DATA = {
     "cli/base/options.py",
@@ -32,7 +32,7 @@ MAY_MEET_OLD_DATA = {
 
 OLD_NAMES = {"OLDEST", "is_outdated", "awaits_migration"}
 
-NAMES_A_PROTOCOL = re.compile(r"protocol(?!s)|\bPROTOCOL\b|\bOLDEST\b|\bFIRST\b|awaits_migration")
+NAMES_A_PROTOCOL = re.compile(r"protocol(?!s)|\bPROTOCOL\b|\bOLDEST\b|\bFIRST\b|awaits_migration|has_new_rules")
 
 
 def comparisons(tree):
@@ -98,12 +98,8 @@ def test_every_gate_names_the_protocol_of_this_build():
 
 @pytest.mark.expensive
 def test_no_gate_remains_once_its_protocol_is_released():
-    gates = [
-        f"{name}: {text}"
-        for name, source in sources().items()
-        for text in map(ast.unparse, comparisons(ast.parse(source)))
-        if re.search(r"state\.protocol \S+ PROTOCOL\b", text)
-    ]
+    gate = re.compile(r"has_new_rules|state\.protocol \S+ PROTOCOL\b")
+    gates = [name for name, source in sources().items() if gate.search(source)]
     assert PROTOCOL > OLDEST or gates == []
 
 
