@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from meshcron.domain import results
@@ -17,11 +17,15 @@ SIGNAL_BASE = 128
 Json = TypeVar("Json", bound=Mapping[str, Any])
 
 
+def attempt_of(execution: Mapping[str, Any]) -> results.Attempt:
+    """An execution of a run that needs each of its machines, as all runs do that the command line starts."""
+    is_gap = results.is_left_out(execution["status"], execution["attempt"], execution["reason"])
+    return results.Attempt(execution["attempt"], execution["node_name"], execution["status"], is_gap)
+
+
 def last_attempts(executions: Iterable[Json]) -> list[Json]:
-    """The executions that no retry has replaced. They decide the result of the run."""
-    return results.last_attempts(
-        executions, lambda execution: results.Attempt(execution["attempt"], execution["node_name"], execution["status"])
-    )
+    """The executions that no retry has replaced."""
+    return results.last_attempts(executions, attempt_of)
 
 
 def first_failure(attempts: Iterable[Json]) -> Json | None:
@@ -30,10 +34,17 @@ def first_failure(attempts: Iterable[Json]) -> Json | None:
     return next((attempt for attempt in causes if _code(attempt)), None)
 
 
-def exit_code(attempts: Iterable[Mapping[str, Any]]) -> int:
-    """0 if all the last attempts succeeded, else the code of the first that did not."""
-    failure = first_failure(attempts)
-    return _code(failure) if failure else 0
+def result_of(executions: Iterable[Json], as_attempt: Callable[[Json], results.Attempt]) -> tuple[str, int]:
+    """The status and the exit code of a run, given all its executions. There must be at least one."""
+    deciding = results.decisive(executions, as_attempt)
+    status = results.worst(execution["status"] for execution in deciding)
+    failure = first_failure(execution for execution in deciding if execution["status"] == status)
+    return status, _code(failure) if failure else 0
+
+
+def exit_code(executions: list[Json]) -> int:
+    """The exit code of a run that the command line has started; 0 if its success has deleted its executions."""
+    return result_of(executions, attempt_of)[1] if executions else 0
 
 
 def _code(execution: Mapping[str, Any]) -> int:

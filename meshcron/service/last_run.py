@@ -10,7 +10,7 @@ from msgspec import Struct
 from meshcron.cache import Cache
 from meshcron.domain.health import Health, Problem
 from meshcron.domain.model import Execution, Status
-from meshcron.domain.results import FAILURES, Attempt, decisive, worst
+from meshcron.domain.results import FAILURES, decisive, worst
 from meshcron.errors import UnknownExecution
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
@@ -143,9 +143,7 @@ class LastRuns:
 def summary(executions: Sequence[Execution]) -> LastRun:
     """The worst outcome of a run. A failure that another attempt followed does not count."""
     counted = (execution for execution in executions if execution.status.final)
-    left = decisive(
-        counted, lambda execution: Attempt(execution.attempt, execution.node_id, execution.status, execution.is_gap)
-    )
+    left = decisive(counted, lambda execution: execution.as_attempt)
     if not any(map(_ran, executions)):
         return LastRun()
     result = worst(execution.status for execution in left)

@@ -226,13 +226,12 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
 
 
 def run_status(parts: Sequence[Part]) -> str:
-    """The state of a run. Retried attempts do not count. Offline machines count only if there are no others."""
-    parts = [part for part in parts if not part.awaits_agent] or parts
+    """The state of a run."""
     return worst(part.status for part in decisive(parts, _attempt))
 
 
 def _attempt(part: Part) -> Attempt:
-    return Attempt(part.attempt, part.node_id, part.status, part.is_gap)
+    return Attempt(part.attempt, part.node_id, part.status, part.is_gap, part.awaits_agent)
 
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
@@ -352,7 +351,7 @@ def _part(execution: Execution, now_us: int) -> Part:
         why=why,
         excerpt=excerpt,
         awaits_agent=execution.awaits_agent,
-        is_gap=execution.is_gap,
+        is_gap=execution.status is not Status.SUCCESS and execution.as_attempt.is_gap,
         warning_code=execution.warning_code,
         usage=execution.usage or None,
     )

@@ -15,6 +15,7 @@ from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Job, Trigger
+from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
@@ -88,6 +89,10 @@ class Book:
                 next_wall_us=second(cursor + 1),
             )
         )
+
+    def make_laptop(self, number: int) -> None:
+        """Give a member `sometimes_offline`."""
+        self.apply(entries.MemberTags((entries.Described(number, {}, {SOMETIMES_OFFLINE: "true"}),)))
 
     def intent(
         self,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
+from meshcron.core.catalog.entry_context import EntryContext, waiting_row
 from meshcron.domain.model import Member, execution_id, is_named_run
 from meshcron.domain.reasons import NAME_WAS_TAKEN
 from meshcron.formats.pending import WaitingRun, execution_key
-from meshcron.formats.rows import Drop, ExecutionRow
+from meshcron.formats.rows import Drop
 
 
 def take_waiting_runs(context: EntryContext, old: Member) -> list[WaitingRun]:
@@ -37,4 +37,4 @@ def give_waiting_runs(context: EntryContext, runs: list[WaitingRun], new: Member
         moved = replace(run, key=key, node_id=new.node_id, passed_us=0)
         context.add_pending(moved)
         context.note_move(run.run_id, run.node_id, new.node_id)
-        context.rows.append(ExecutionRow(waiting_execution(context.state, moved)))
+        context.rows.append(waiting_row(context.state, moved))

@@ -181,9 +181,7 @@ EXCEPTIONS = {
         "job-rules.md", "**New runs go elsewhere if they can, or wait**, including manual runs and retries."
     ),
     # A job runs again, or beside a run that excludes it.
-    "children start again": Citation(
-        "job-rules.md", "When the machine has caught up, the child jobs of that run start again."
-    ),
+    "children start again": Citation("job-rules.md", "These children start again when the machine has caught up."),
     "older run catches up too": Citation(
         "known-limits.md",
         "A run waits, and the cluster has no leader when the next is due | Both can start, despite `catch_up: latest`",
@@ -218,23 +216,5 @@ EXCEPTIONS = {
         "You get `no report` if the run outlasts the next scheduled time and the start deadline",
     ),
     # A job needs no attention although its latest time has failed.
-    "failure cleared by an older run": Citation(
-        "known-limits.md",
-        "With `concurrency: allow`, a scheduled or manual run succeeds after a newer one has failed | "
-        "The older success clears the failure",
-    ),
-    "missed run cleared by an older run": Citation(
-        "web-ui.md", "The job stays on the list until you acknowledge it, or until a later run ends on that machine."
-    ),
-    "missed run cleared by an older rollout": Citation(
-        "known-limits.md",
-        "A run is missed on all machines while an older rollout of its job continues | You get the alert, but a "
-        "machine of that rollout that starts later and succeeds clears the missed run",
-    ),
-    "missed run cleared by a corrected loss": Citation(
-        "known-limits.md",
-        "A run is missed, and then another is lost before its start, but its machine returns in time | You get both "
-        "alerts, but the job needs no attention from that return on, although its next run has yet to end",
-    ),
     "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
 }

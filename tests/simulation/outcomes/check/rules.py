@@ -145,16 +145,10 @@ class _Check:
             if task.job != status.job or not task.is_live or since > status.at:
                 continue
             others = [one for one in ended if one not in task.runs]
-            failed = task.runs[-1].ended if task.runs else task.due.start
-            afterwards = [one for one in others if one.origin != "repeat" and self._work.active(one).end >= failed]
             if any(one.time >= task.time or self._is_delayed_past(one, task) for one in others):
                 continue
             if touches_any(moment(status.at), self._timeline.disabled(task.job)):
                 self.verdict.allow("disabled job needs no attention")
-            elif not task.runs and afterwards:
-                self.verdict.allow("missed run cleared by an older run")
-            elif not self._work.limits_overlap(task.job) and afterwards:
-                self.verdict.allow("failure cleared by an older run")
             else:
                 self._violate("green", task)
 

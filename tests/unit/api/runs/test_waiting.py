@@ -6,16 +6,12 @@ import json
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from meshcron.api.runs.waiting import CONDITION_KEYS
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.job_fields import BLANK_JOB
-from meshcron.domain.model import AWAITS_AGENT, BACKFILL, Job, Status
+from meshcron.domain.model import AWAITS_AGENT, BACKFILL, Status
 from meshcron.domain.reasons import NOT_NEEDED
 from meshcron.errors import NoLeader
 from meshcron.service.forwarder import ForwardedResponse
-from meshcron.service.schema.job_schema import JobJson
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve
@@ -32,7 +28,13 @@ OFFLINE = (Status.SKIPPED, {"reason": "agent down"})
         ([FAILED, (Status.SUCCESS, {"agent": "agent2"})], "failed", 3),
         ([FAILED, (Status.SUCCESS, {"attempt": 2})], "success", 0),
         ([(Status.TIMEOUT, {})], "timeout", 124),
-        ([(Status.SUCCESS, {}), (Status.SKIPPED, {"agent": "agent2", "exit_code": None})], "skipped", 1),
+        ([FAILED, (Status.TIMEOUT, {"agent": "agent2"}), (Status.KILLED, {"agent": "agent3"})], "failed", 3),
+        ([(Status.KILLED, {}), (Status.TIMEOUT, {"agent": "agent2"})], "timeout", 124),
+        ([FAILED, (Status.SKIPPED, {"attempt": 2})], "failed", 3),
+        ([SUCCEEDED_ELSEWHERE, (Status.SKIPPED, {"run_failed": True, "exit_code": None})], "skipped", 1),
+        ([SUCCEEDED_ELSEWHERE, (Status.SKIPPED, {"reason": "paused"})], "success", 0),
+        ([SUCCEEDED_ELSEWHERE, (Status.ARMED, {"reason": AWAITS_AGENT})], "success", 0),
+        ([FAILED, (Status.ARMED, {"agent": "agent2", "reason": AWAITS_AGENT, "run_failed": True})], "failed", 3),
         ([(Status.SKIPPED, {"reason": NOT_NEEDED})], "skipped", 0),
     ],
 )
@@ -45,6 +47,13 @@ def test_the_result_covers_all_machines_and_retries(
     response = viewer("GET", "/v1/runs/r/result")
     assert response.json == {"over": True, "status": status, "exit_code": code}
     assert (response.headers["X-Meshcron-Over"], response.headers["X-Meshcron-Exit-Code"]) == ("true", str(code))
+
+
+def test_a_run_is_not_over_while_a_server_has_yet_to_catch_up(viewer: Client, cluster: FakeCluster) -> None:
+    cluster.add_job("a")
+    cluster.add_execution("a", run_id="r")
+    cluster.add_execution("a", Status.ARMED, run_id="r", agent="agent2", reason=AWAITS_AGENT, run_failed=True)
+    assert viewer("GET", "/v1/runs/r/result").json == {"over": False, "status": "running", "exit_code": None}
 
 
 def status_after_wait(
@@ -73,7 +82,7 @@ def status_after_wait(
         ([(Status.KILLED, {}), (Status.TIMEOUT, {"agent": "agent3"}), SUCCEEDED_ELSEWHERE], "timeout"),
         ([FAILED, (Status.SUCCESS, {"attempt": 2})], "success"),
         ([FAILED, SUCCEEDED_ELSEWHERE, (Status.SKIPPED, {"attempt": 2})], "failed"),
-        ([OFFLINE, SUCCEEDED_ELSEWHERE], "success"),
+        ([OFFLINE, SUCCEEDED_ELSEWHERE], "skipped"),
         ([OFFLINE], "skipped"),
     ],
 )
@@ -99,11 +108,6 @@ def test_a_job_with_conditions_must_run_on_each_machine_that_needs_it(
 def test_a_backfill_that_misses_a_machine_is_no_success(admin: Client, cluster: FakeCluster) -> None:
     cluster.add_job("a")
     assert status_after_wait(admin, cluster, [OFFLINE, SUCCEEDED_ELSEWHERE], suffix=BACKFILL) == "skipped"
-
-
-def test_the_json_of_a_job_has_the_same_conditions_as_its_model() -> None:
-    conditions = {name for name in Job.__struct_fields__ if replace(BLANK_JOB, **{name: True}).has_conditions}
-    assert conditions == set(CONDITION_KEYS) <= JobJson.__annotations__.keys()
 
 
 def test_a_run_without_executions_has_no_exit_code(viewer: Client, cluster: FakeCluster) -> None:
@@ -141,7 +145,7 @@ def unknown_run(outcome: str = "") -> ForwardedResponse:
 
 def test_a_lagging_follower_does_not_report_a_run_as_unknown(start: Serve) -> None:
     """For an ephemeral job, a client would take 404 for a success."""
-    leader = ScriptedLeader(ok([], {"X-Meshcron-Over": "false"}), None, unknown_run())
+    leader = ScriptedLeader(ok({"over": False, "status": "running", "exit_code": None}, {}), None, unknown_run())
     leader.holds_log_here = True
     client = Client(start(SETTINGS, leader), SECRETS["viewer"])
     assert [client("GET", "/v1/runs/r/result").status for _ in range(3)] == [200, 503, 404]
@@ -154,21 +158,10 @@ def test_a_worker_that_has_started_a_run_waits_through_an_election(
     cluster.add_job("a")
     cluster.add_execution("a", Status.FAILED, run_id="r")
     started = ok(admin("GET", "/v1/jobs/a").json | {"status": "success"}, {"X-Meshcron-Run": "r"})
-    leader = ScriptedLeader(started, None, ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}), None)
+    leader = ScriptedLeader(started, None, ok(admin("GET", "/v1/runs/r/result").json, {}), None)
     response = Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50&pretty=1")
     assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("failed", "true")
     assert [uri for _, method, uri in leader.asked if method == "POST"] == ["/v1/jobs/a?pretty=1"]
-
-
-def test_a_machine_that_has_yet_to_catch_up_does_not_hide_a_failure(
-    start: Serve, admin: Client, cluster: FakeCluster
-) -> None:
-    cluster.add_job("a")
-    cluster.add_execution("a", Status.FAILED, run_id="r")
-    cluster.add_execution("a", Status.ARMED, run_id="r", agent="agent2", reason=AWAITS_AGENT)
-    started = ok(admin("GET", "/v1/jobs/a").json, {"X-Meshcron-Run": "r"})
-    leader = ScriptedLeader(started, ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}), None)
-    assert Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50").json["status"] == "failed"
 
 
 @pytest.mark.parametrize(
@@ -193,7 +186,8 @@ def test_the_job_has_its_health_after_the_wait_even_if_it_had_none_at_the_start(
     job = admin("GET", "/v1/jobs/a").json
     leader = ScriptedLeader(
         ok({key: value for key, value in job.items() if key != "health"}, {"X-Meshcron-Run": "r"}),
-        ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}),
+        ok(admin("GET", "/v1/runs/r/result").json, {}),
+        ok(admin("GET", "/v1/runs/r").json, {}),
         ok(job, {"Etag": '"1"'}),
     )
     response = Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50")

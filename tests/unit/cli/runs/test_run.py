@@ -232,11 +232,11 @@ def test_wait_ends_if_the_agent_reports_no_pending_retry(cli: Any, agent: Any) -
 
 def test_run_with_wait_fails_if_the_pending_retry_is_stopped(cli: Any, agent: Any) -> None:
     """The first attempt fails, and its retry is stopped before it starts. `run --wait` reports the retry as skipped,
-    and exits with code 1."""
+    and exits with the code of the attempt that ran."""
     stopped = execution("1-none", status="skipped", reason="stopped", node_name="", attempt=2, started_at=NEVER)
     script_polls(agent, lambda: agent.executions.extend([execution(status="failed", exit_code=4), stopped]))
     result = cli("run", "hello", "--wait")
-    assert result.exit_code == 1
+    assert result.exit_code == 4
     assert "no machine: skipped (stopped), attempt 2" in result.stderr
 
 

@@ -47,38 +47,8 @@ def _check_shown(report: JobReport, problem: Problem) -> None:
     elif not is_notified:
         report.violate("never", problem.task.time, problem.machine)
     for status in report.statuses:
-        if status.at <= span.end or status.needs_attention or report.may_be_resolved(problem, status.at):
-            continue
-        if _is_cleared_by_rollout(report, problem, status.at):
-            report.verdict.allow("missed run cleared by an older rollout")
-        elif _is_cleared_by_corrected_loss(report, problem, status.at):
-            report.verdict.allow("missed run cleared by a corrected loss")
-        else:
+        if status.at > span.end and not (status.needs_attention or report.may_be_resolved(problem, status.at)):
             report.violate("green", problem.task.time, status.text)
-
-
-def _is_cleared_by_rollout(report: JobReport, problem: Problem, at: float) -> bool:
-    """Whether a task has started nowhere, and a step of an older rollout has begun and succeeded since it was due."""
-    task = problem.task
-    if task.legs or not report.job.has("max_parallel"):
-        return False
-    steps = (attempt for older in report.tasks if older.time < task.time for attempt in older.attempts)
-    return any(one.result == "success" and task.due.start <= one.process.at <= one.process.ended <= at for one in steps)
-
-
-def _is_cleared_by_corrected_loss(report: JobReport, problem: Problem, at: float) -> bool:
-    """Whether a task has started nowhere, its machine has then lost an order, and has since started another run."""
-    losses = [
-        alert.at
-        for alert in report.alerts
-        if (alert.event, alert.status, alert.machine) == ("missed", "lost", problem.machine)
-        and alert.at >= problem.span.start
-    ]
-    if problem.task.legs or not losses:
-        return False
-    return any(
-        attempt.machine == problem.machine and min(losses) <= attempt.process.at <= at for attempt in report.attempts
-    )
 
 
 def _check_no_report(report: JobReport) -> None:

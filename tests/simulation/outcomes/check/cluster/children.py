@@ -28,7 +28,10 @@ class Children:
     ) -> None:
         """`parents` are the tasks of the job's parents."""
         self._job, self._fleet, self._ended, self._verdict = job, fleet, record.ended, verdict
-        self._results = [Result(task, [one for one in parents if one.job is task.job], fleet) for task in parents]
+        self._results = [
+            Result(task, [one for one in parents if one.job is task.job], fleet, is_whole=not job.has("on_parent"))
+            for task in parents
+        ]
         self._runs = by_run([one for one in record.processes if one.job == job.name and is_child(one)])
         self._wanted = WANTED[job.options.get("when", "success")]
         self._assumption = assumption
@@ -67,7 +70,7 @@ class Children:
         name, time = self._job.name, result.task.time
         if not all(result.possible(run[0].at) & self._wanted for run in runs):
             self._verdict.violate("condition", name, time, "its parent has not triggered it")
-        if len(runs) > 1 + result.late_results():
+        if len(runs) > result.starts_max():
             self._verdict.violate("twice", name, time)
         elif len(runs) > 1:
             self._verdict.allow("children start again")

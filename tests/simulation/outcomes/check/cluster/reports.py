@@ -39,14 +39,15 @@ class JobReport:
         return Span(min(leg.last.process.ended for leg in task.legs), self.waits.open(task).end)
 
     def may_be_resolved(self, problem: Problem, at: float) -> bool:
-        """A job needs attention until its machine has run it again, or the user has dealt with it."""
+        """A job needs attention until its machine has run it for no earlier time, or the user has dealt with it."""
         job, span = self.job, Span(problem.span.start, at)
         requests = [moment(one.at) for one in job.requests("acknowledge")]
         if touches_any(span, [*requests, *job.deleted]) or touches_any(moment(at), job.disabled):
             return True
         if problem.machine and not job.matches(problem.machine, span):
             return True
-        others = [one for one in self.attempts if one.loss or one not in problem.task.attempts]
+        tasks = (one for one in self.tasks if one.due.end + SLACK >= problem.task.due.start)
+        others = [one for task in tasks for one in task.attempts if one.loss or task is not problem.task]
         later = [one.process for one in others if one.reported >= span.start - SLACK]
         later += [one for one in job.checks if job.has("otherwise") and one.at >= span.start]
         machine = problem.machine * self.is_per_machine

@@ -26,9 +26,10 @@ class Trigger(NamedTuple):
 
 
 class Result:
-    def __init__(self, task: Task, siblings: list[Task], fleet: Fleet) -> None:
-        """`siblings` are all tasks of its job."""
+    def __init__(self, task: Task, siblings: list[Task], fleet: Fleet, *, is_whole: bool) -> None:
+        """`siblings` are all tasks of its job. `is_whole`: the child has no `on_parent`, so it waits for servers."""
         self.task, self._job, self._siblings, self._fleet = task, task.job, siblings, fleet
+        self._needs_servers = is_whole and not isinstance(task.job.options.get("overdue_after"), int)
         self.time = logical_time(task.attempts[0].process) if task.attempts else task.time
         """Its logical time. That of a manual run can be later than the request, by the task's `leeway`."""
         self.absent = self._absent()
@@ -39,7 +40,7 @@ class Result:
         self.may_be_lost = self._may_be_lost_unseen or any(one.loss for one in task.attempts)
 
     def triggers(self) -> list[Trigger]:
-        """The children start after the last machine. They do not wait for one that catches up, and then start again."""
+        """The children start after the last machine. They start again after one that they have not waited for."""
         legs = self.task.legs
         if not self._is_known():
             return []
@@ -49,7 +50,7 @@ class Result:
             return [Trigger("failure", due, legs)] if is_cut_short or not self._missing else []
         if self._missing or any(leg.last.loss and self._has_second_result(leg) for leg in legs):
             return []
-        late = [leg for leg in legs if self._catches_up(leg.first.machine)]
+        late = [leg for leg in legs if self._catches_up(leg.first.machine) and not self._needs(leg.first.machine)]
         early = [leg for leg in legs if leg not in late]
         if early and late and end_of(early).end + SLACK < min(leg.first.at for leg in late):
             return [Trigger("success", end_of(early), early), Trigger("success", end_of(legs), late)]
@@ -63,6 +64,11 @@ class Result:
         late = sum(touches_any(Span(task.due.start, end), unreachable(machine)) for machine, end in periods)
         lost = sum(one.loss is not None for one in task.attempts)
         return late * (len(periods) > 1) + max(lost, self._may_be_lost_unseen)
+
+    def starts_max(self) -> int:
+        """Return how often it can start a child with one parent."""
+        machines = [*(leg.first.machine for leg in self.task.legs), *self.absent]
+        return 1 if all(map(self._needs, machines)) and not self.task.is_local else 1 + self.late_results()
 
     def possible(self, at: float) -> set[str]:
         """Return the results that the task can have had by a time."""
@@ -134,6 +140,24 @@ class Result:
         ended = checks[-1].ended
         return ended <= end_of(task.legs).start and not touches_any(Span(task.due.start, ended), unreachable)
 
+    def _needs(self, machine: str) -> bool:
+        return self._needs_servers and not self._fleet.sleeps(machine)
+
+    def _lacks_a_server(self, at: float) -> bool:
+        """Whether a server that certainly had to run the task has not succeeded by a time."""
+        task, job = self.task, self._job
+        if task.count or task.is_local or job.has("otherwise", "on_parent", "reboots"):
+            return False
+        span = Span(task.due.start - SLACK, at)
+        done = {one.machine for one in task.attempts if one.result == "success" and one.process.ended <= at}
+        return any(
+            self._needs(one)
+            and one not in done
+            and (task.machines is not None or job.matches(one, span))
+            and not touches_any(span, self._fleet.paused(one))
+            for one in task.candidates(self._fleet, task.due)
+        )
+
     def _catches_up(self, machine: str) -> bool:
         is_plain = self.task.kind != "manual" and not (
             self._job.has_conditions or self.task.count or self._job.has("lock")
@@ -151,7 +175,9 @@ class Result:
             leg.last.reported < at - SLACK and all(one.result in ("failed", "lost") for one in leg.attempts)
             for leg in self.task.legs
         )
-        return not has_failed and any(one.result == "success" and one.process.ended <= at for one in self.task.attempts)
+        if has_failed or self._lacks_a_server(at):
+            return False
+        return any(one.result == "success" and one.process.ended <= at for one in self.task.attempts)
 
     def _may_fail(self) -> bool:
         task = self.task

@@ -94,5 +94,28 @@ def test_the_largest_record_fits_into_a_message_of_a_snapshot():
     run = launch_everywhere(book, 1)
     for one in run:
         book.end(one, "failed", at=2, reason="\x01" * REASON_CHARS_MAX)  # the longest character in JSON
-    assert status(book) == (True, machines(run[1:]))
+    assert status(book) == (True, ["", *machines(run[2:])])
     assert len(msgspec.json.encode(book.rows)) < MESSAGE_BYTES_MAX - 64 * 1024  # the rest is for the longest names
+
+
+def test_a_record_that_has_overflowed_is_not_cleared_by_its_own_run():
+    book = room(machines=PROBLEMS_MAX + 2, tags=COUNTED)
+    failing, *others = launch_everywhere(book, 1)
+    book.end(failing, success=False, at=2)
+    for one in others:
+        book.end(one, "lost", at=3)
+    for one in others:
+        book.end(one, at=4)
+    assert (status(book)[0], recoveries(book)) == (True, 0)
+    for one in launch_everywhere(book, 10):
+        book.end(one, at=11)
+    assert (status(book), recoveries(book)) == ((False, []), 1)
+
+
+def test_the_missed_runs_that_a_job_tolerates_do_not_push_its_failure_out_of_the_record():
+    book = room(machines=PROBLEMS_MAX + 5, tags=COUNTED, overdue_after_us=7 * DAY_US, catch_up="skip")
+    failing, *others = launch_everywhere(book, 1)
+    book.end(failing, success=False, at=2)
+    for one in others:
+        book.end(one, "skipped", at=150, reason=AGENT_WAS_AWAY)
+    assert status(book)[0]
