@@ -26,7 +26,7 @@ def judge_cluster(record: Record, assumption: Assumption) -> Verdict:
     tasks: list[Task] = []
     for job in jobs:
         parents = [one for one in tasks if one.job.name in job.parents]
-        tasks += own_tasks(job, fleet, [one for one in record.processes if one.job == job.name])
+        tasks += own_tasks(job, fleet, [one for one in record.processes if one.job == job.name], parents)
         tasks += Children(job, parents, fleet, record, verdict, assumption).tasks() if job.parents else ()
     waits = Waits(tasks, fleet)
     Starts(record, waits, verdict).check()

@@ -10,7 +10,7 @@ from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.legs import Attempt, Leg, legs_of
 from tests.simulation.outcomes.check.cluster.spans import surrounded
-from tests.simulation.outcomes.check.timeline import Span, moment
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment
 from tests.simulation.outcomes.clock import from_rfc3339
 from tests.simulation.outcomes.record import Process, Request
 from tests.simulation.outcomes.story import scheduled_times
@@ -113,11 +113,33 @@ def _wait_of(request: Request, job: Job, fleet: Fleet) -> int:
     return UNHEARD_WAIT if any(fleet.may_be_unheard(one, request.at) for one in selected) else 0
 
 
-def own_tasks(job: Job, fleet: Fleet, processes: list[Process]) -> Iterator[Task]:
+def _where_parent_ran(request: Request, processes: list[Process], parents: list[Task]) -> list[str]:
+    """Return the machines of the parent's last run, for a manual run of its child.
+
+    The record does not show which result the leader had last, so the machines that the child used choose the run.
+    """
+    used = {process.machine for process in processes if process.run == request.run}
+    runs = defaultdict(list)
+    for task in parents:
+        for attempt in (attempt for attempt in task.attempts if attempt.process.at <= request.at):
+            runs[task.time, task.kind].append(attempt)
+    known = [
+        ({attempt.machine for attempt in attempts if attempt.reported < request.at - SLACK}, attempts)
+        for attempts in sorted(runs.values(), key=lambda attempts: -attempts[0].process.at)
+    ]
+    for reported, attempts in known:
+        if used and used <= {attempt.machine for attempt in attempts}:
+            return sorted(used if parents[0].job.count else used | reported)
+    return sorted(next((reported for reported, _ in known if reported), ()))
+
+
+def own_tasks(job: Job, fleet: Fleet, processes: list[Process], parents: list[Task]) -> Iterator[Task]:
     """A standalone job has a scheduled run on each machine."""
     requests = job.requests("run")
     for one in requests:
         wait, machines = _wait_of(one, job, fleet), [one.target] if one.target else None
+        if job.has("on_parent") and not (one.target or job.selector):
+            machines = _where_parent_ran(one, processes, parents)
         due = Span(one.at, one.at + wait)
         task = Task(job, int(one.at // 1), "manual", due, machines, is_by_request=True, request_wait=wait)
         task.runs.add(one.run)
