@@ -18,6 +18,9 @@ from meshcron.errors import InvalidRequest
 JOBS_MAX = 1000
 """The maximum number of standalone jobs in a cluster. One message lists all that a machine holds."""
 
+STARTS_NO_MORE = "stopped"
+"""The reason in the report of a leaving machine that has stopped a job's schedule, and waits for its runs to end."""
+
 Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 
 _MERGED = re.compile(re.escape(MERGED) + r"([0-9]+) succeeded, ([0-9]+) failed, ([0-9]+) skipped")
@@ -90,6 +93,10 @@ class Holder(Struct, frozen=True, omit_defaults=True):
     """The machine's newest record, if it is one of skipped ticks."""
     job_name: str = ""
     """Kept here, because a machine may still run a job that was deleted."""
+    first_wall_us: int | None = None
+    """The job's next tick at `since_wall_us` (0 = none), if an edit of its jitter may have moved that tick."""
+    has_stopped: bool = False
+    """True if a leaving machine has confirmed that it starts no further tick, so none needs a report."""
 
 
 class LastResult(Struct, frozen=True, array_like=True):

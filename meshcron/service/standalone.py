@@ -68,7 +68,9 @@ class MachineNotes:
         if (pause := holder.paused) and not 0 < pause.until_wall_us <= self._now_us:
             by = f" by {author(pause.by)}" if pause.by else ""
             yield Note("paused", name, f"paused on {name}{by}", until_wall_us=pause.until_wall_us)
-        if holder.stage == "leaving":
+        if holder.has_stopped:
+            yield Note("leaving", name, f"{name} is finishing its last run")
+        elif holder.stage == "leaving":
             yield Note("leaving", name, f"{name} has not confirmed that it has stopped it")
         elif not holder.number and (self._is_outdated(holder.node_id) or holder.node_id in self._offline):
             yield Note("outdated", name, f"{name} has not received it yet")

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from msgspec import Struct
 
 from meshcron.core.due_ticks import next_tick
-from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
 from meshcron.core.standalone import backlog, definitions
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Execution, Job, Status, has_tags
@@ -198,8 +198,16 @@ class LocalStarts:
             was_busy = is_running or machine.ended_us.get(definition.uid, 0) >= due_us
             calm_us = max(machine.calm_us, machine.blocked_us.get(definition.uid, 0))
             is_excused = calm_us >= due_us or (was_busy and definition.job.concurrency == "forbid")
+            is_excused = is_excused or self._has_run_with_another_delay(host, definition, tick)
             assert is_excused or hold.quiet(hold.state, tick), f"35: {host.name} has not started the tick {tick}"
         machine.due[definition.uid] = definition, hold.mark.paused, _tick_after(definition, tick)
+
+    def _has_run_with_another_delay(self, host, definition, tick):
+        """Whether the job has started the scheduled time of a tick before an edit of the jitter has moved that tick."""
+        plain_us = without_jitter_us(definition.job, definition.created_wall_us, tick)
+        is_passed_over = plain_us <= definition.since_wall_us and definition.first_wall_us not in (None, tick)
+        earlier = (self._starts[definition.uid, at_us] for at_us in range(plain_us, tick, SECOND_US))
+        return is_passed_over or any(start.host is host for starts in earlier for start in starts)
 
     # At each start
 

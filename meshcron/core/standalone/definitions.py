@@ -63,6 +63,7 @@ class Definitions:
             pauses=state.pauses,
             paused_parts=self._paused_parts(holder.member),
             calendars=calendars_for(job.job, state),
+            first_wall_us=holder.first_wall_us,
         )
 
     def _digest(self, holder: Holder, paused_tags: tuple[str, ...]) -> int:
@@ -71,7 +72,7 @@ class Definitions:
             return holder.grant and holder.grant ^ (holder.uid << 24)
         known, key = (
             self._digests.setdefault(holder.uid, {}),
-            (holder.grant, holder.since_wall_us, holder.decided, paused_tags),
+            (holder.grant, holder.since_wall_us, holder.first_wall_us, holder.decided, paused_tags),
         )
         if key not in known:
             hashed = hashlib.sha256(msgspec.json.encode(self.definition(holder))).digest()

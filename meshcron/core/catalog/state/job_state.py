@@ -6,6 +6,7 @@ import msgspec
 
 from meshcron.core.catalog.state.meta_rows import json_text
 from meshcron.core.tick_rules import Decided, with_range
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
 from meshcron.formats.rows import JobRow, JobStateRow
 
@@ -31,6 +32,11 @@ class JobState(msgspec.Struct):
     recorded: int = 0
     open_ids: set[str] = set()
     decided: Decided = Decided()
+
+    @property
+    def may_be_expedited(self) -> bool:
+        """Whether the next tick is less than a second after the cursor, as an expedited one is (moved_ticks.py)."""
+        return 0 < self.next_wall_us - self.cursor_wall_us < SECOND_US
 
     def decided_after(self, cursor_wall_us: int, since_wall_us: int) -> Decided:
         """Return `decided` for a jump of the cursor: the newest range ends, and another starts at `since_wall_us`.

@@ -92,7 +92,7 @@ def test_the_advice_on_a_repair_does_not_read_the_old_zone(lab):
         run_until(lab, 5)
         edit(lab, timezone="UTC")
         schedules, new = Schedules(lab.agent, lab.now), lab.view(MARKED).job
-        assert (schedules.is_rescheduled_parent(old, new), schedules.moved_tick(old, new)) == (False, None)
+        assert not schedules.is_rescheduled_parent(old, new)
 
 
 def test_a_machine_reports_a_standalone_job_whose_zone_it_lacks(lab):

@@ -134,9 +134,6 @@ class Problems:
         reported = self._fleet.reported(machine, task.due.end)
         if reported >= deadline.start - SLACK:
             yield Problem(task, machine, ("no report",), Span(deadline.start, reported), is_certain=False)
-        for one in task.attempts:  # "standalone job leaves during a run"
-            if one.reported > deadline.start and not job.matches(machine, Span(one.process.at, one.reported)):
-                yield Problem(task, machine, ("no report",), Span(deadline.start, one.reported), is_certain=False)
 
     def _of_monitor(self, task: Task) -> Iterator[Problem]:
         job, fleet = task.job, self._fleet
