@@ -23,6 +23,8 @@ class PutJob(Struct, frozen=True, tag="put_job"):
     actor: str = ""
     from_file: bool = False
     """True: the job comes from a saved file, and is created even if its `@at` time has passed."""
+    run_on: tuple[str, ...] = ()
+    """`RunJob.on` for the run of `run_on_create`."""
 
 
 class DeleteJob(Struct, frozen=True, tag="delete_job"):

@@ -6,9 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.integration.agent.real_agent import wait_for
 from tests.integration.agent.test_change_warnings import signed_in
-from tests.integration.agent.test_changes import agent, edit
+from tests.integration.agent.test_changes import agent
 from tests.integration.cli.agent_cli import cli
 from tests.unit.web.job_form import fields
 from tests.unit.web.reading import page, words
@@ -38,22 +37,6 @@ def edited(agent, way, job, change):
         form = fields(page(browser, f"/ui{path}/edit"))
         response = browser.post(f"/ui{path}/edit", **form | {key: value or "" for key, value in change.items()})
     return words(page(browser, response.headers["Location"]))
-
-
-@pytest.mark.parametrize("way", WAYS)
-def test_removing_jitter_during_the_delay_warns(agent, way):
-    job = passed_job(f"delayed-{way}", jitter="720h")
-    agent.call("POST", "/v1/jobs", job)
-    assert "does not start, because its time has passed" in edited(agent, way, job, {"jitter": None})
-
-
-def test_a_revert_that_adds_jitter_after_the_run_warns(agent):
-    job = passed_job("again")
-    agent.call("POST", "/v1/jobs", job)
-    wait_for(lambda: agent.call("GET", "/v1/jobs/again")["success_count"], "the run")
-    (warning,) = agent.call("PATCH", "/v1/jobs/again", {"jitter": "720h"})["warnings"]
-    assert "starts a second time" in warning
-    assert agent.call("POST", f"/v1/changes/{edit(agent, 'again', jitter=None)}/revert")["warnings"] == [warning]
 
 
 @pytest.mark.parametrize("way", [*WAYS, "button"])

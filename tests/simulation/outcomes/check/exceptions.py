@@ -45,11 +45,6 @@ EXCEPTIONS = {
         "While another job holds the lock, up to 100 runs wait with `concurrency: allow`, and one with any other "
         "value.",
     ),
-    "jitter edited": Citation(
-        "schedules.md",
-        "So jitter that is added just after a run can repeat that run, and jitter that is removed during the "
-        "delay drops the run. The edit then gets a warning that names the time.",
-    ),
     "one-shot job moved": Citation(
         "job-rules.md",
         "**A new `@at` time replaces the old one.** The scheduled attempts that have not started are cancelled, "
@@ -123,11 +118,6 @@ EXCEPTIONS = {
     "retry used up": Citation(
         "known-limits.md",
         "An attempt is lost, or its machine fails just before the start | It uses up one of the `retries`",
-    ),
-    "standalone retry overlaps": Citation(
-        "known-limits.md",
-        "A standalone job with `forbid` starts its next run before a retry | "
-        "The retry is given up, and the failure is notified",
     ),
     "outage ends in a blackout": Citation(
         "schedules.md",
@@ -208,12 +198,6 @@ EXCEPTIONS = {
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
         "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."
-    ),
-    # An alert has no cause.
-    "standalone job leaves during a run": Citation(
-        "known-limits.md",
-        "An edit or a tag takes a standalone job off a machine during a run | "
-        "You get `no report` if the run outlasts the next scheduled time and the start deadline",
     ),
     # A job needs no attention although its latest time has failed.
     "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),

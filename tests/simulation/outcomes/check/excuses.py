@@ -2,24 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
 from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.check.work import Task, Work
-from tests.simulation.outcomes.clock import time_of_day
 
 
 def excuse_of(work: Work, task: Task) -> str:
     """Return the name of the first exception that applies, or ""."""
     return next((name for name, (kinds, applies) in EXCUSES.items() if task.kind in kinds and applies(work, task)), "")
-
-
-def has_jitter_warning(work: Work, task: Task) -> bool:
-    """Whether the response to an edit of the jitter has named this time. Its hour depends on the zone."""
-    minute_and_second = time_of_day(task.time)[3:].removesuffix(":00")  # a full minute is named without its seconds
-    named = re.compile(rf"jitter, the run for \S+ \d\d:{minute_and_second} ")
-    return any(named.search(text) for one in work.timeline.edits(task.job) for text in one.warnings)
 
 
 def _option(work: Work, task: Task, key: str, default: str = "") -> object:
@@ -227,7 +218,6 @@ EXCUSES: dict[str, tuple[tuple[str, ...], Callable[[Work, Task], bool]]] = {
     "not caught up": (("recurring",), _is_not_caught_up),
     "late run replaced": (("recurring",), _is_late_run_replaced),
     "paused child": (CHILDREN, _is_paused_child_dropped),
-    "jitter edited": (("recurring",), has_jitter_warning),
     "forbid": ((*REPEATED, "request"), _is_forbidden),
     "queue is full": ((*REPEATED, "request"), _is_queue_full),
     "one run waits for a lock": ((*REPEATED, "request"), _is_second_at_lock),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import NamedTuple
 
-from tests.simulation.outcomes.check.excuses import excuse_of, has_jitter_warning
+from tests.simulation.outcomes.check.excuses import excuse_of
 from tests.simulation.outcomes.check.reports import Reports
 from tests.simulation.outcomes.check.runs import Run
 from tests.simulation.outcomes.check.stand_ins import Assumption
@@ -72,10 +72,7 @@ class _Check:
         if any(one.result != "failed" for run in task.runs for one in run.processes[:-1]):
             self._violate("twice", task)
         if len(task.runs) > 1:
-            if task.kind == "recurring" and has_jitter_warning(self._work, task):
-                self.verdict.allow("jitter edited")
-            else:
-                self._violate("twice", task)
+            self._violate("twice", task)
 
     def _check_repeat(self, run: Run) -> None:
         """A repeat that is requested after a success is deliberate. One that is accepted earlier doubles the work."""

@@ -88,8 +88,17 @@ def _is_paused(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
-    """The run had a choice of machines, and the one that it was sent to was paused in the last seconds."""
-    machines = duty.task.candidates(waits.fleet, duty.due) * bool(duty.task.count)
+    """The run had a choice of machines, and one that it was sent to was paused in the last seconds.
+
+    The run of a job for one machine moves, unless no other machine is certainly available.
+    """
+    fleet, job = waits.fleet, duty.task.job
+    machines = duty.task.candidates(fleet, duty.due) * bool(duty.task.count)
+    if duty.task.count == 1 and not job.has_conditions:
+        is_calm = not any(touches_any(duty.due, fleet.silences(machine)) for machine in machines)
+        unpaused = (machine for machine in machines if not touches_any(duty.due, fleet.paused(machine)))
+        if is_calm and any(job.matches(machine, duty.due) for machine in unpaused):
+            return False
     requests = [moment(span.start) for one in machines for span in waits.fleet.paused(one)]
     return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
 
@@ -275,12 +284,6 @@ def _is_used_up(waits: Waits, duty: Duty) -> bool:
     return any(one.kind == "rerun" or waits.stranded[one] for one in earlier)
 
 
-def _meets_the_next_local_run(waits: Waits, duty: Duty) -> bool:
-    if not (duty.task.is_local and duty.kind == "retry" and duty.task.job.concurrency == "forbid"):
-        return False
-    return touches_any(duty.wait, (span for one in waits.rivals(duty.task) for span in waits.busy(one)))
-
-
 def _waits_into_a_blackout(waits: Waits, duty: Duty) -> bool:
     return _is_start_of(duty, "scheduled", "child") and touches_any(duty.wait, duty.task.job.excluded)
 
@@ -326,7 +329,6 @@ REPORTED: Excuses = {
     "stale standalone result": _is_stale,
     "manual run of a disabled job": _is_not_retried,
     "retry used up": _is_used_up,
-    "standalone retry overlaps": _meets_the_next_local_run,
     "outage ends in a blackout": _waits_into_a_blackout,
     "only run skipped": _is_only_run_skipped,
 }
