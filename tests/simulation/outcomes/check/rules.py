@@ -132,6 +132,8 @@ class _Check:
             self._violate("mixed", run)
         elif all(run.time != max(one.time for one in some) for some in combinations):
             self._violate("date", run)
+        elif joins.is_outdated(run):
+            self._violate("outdated", run)
         elif joins.counts_twice([one for one in self._work.runs_of(run.job) if one.began <= run.began]):
             self._violate("twice", run)
 

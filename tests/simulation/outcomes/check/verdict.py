@@ -18,6 +18,7 @@ RULES = {
     "twice": "ran twice",
     "date": "ran under a wrong logical time or date",
     "mixed": "combined results of different rounds",
+    "outdated": "used a result of a parent that had a newer run",
     "unwanted": "ran although the user had withdrawn or stopped it",
     "machine": "ran on a wrong machine",
     "condition": "ran against its conditions",

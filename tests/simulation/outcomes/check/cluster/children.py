@@ -38,8 +38,7 @@ class Children:
 
     def tasks(self) -> Iterator[Task]:
         if len(self._job.parents) > 1:
-            for rounds in self._job.rounds():
-                yield from self._rounds(rounds)
+            yield from self._rounds(self._job.rounds())
             return
         for result in self._results:
             runs = [run for run in self._runs if self._cause_of(run) is result]
@@ -111,16 +110,15 @@ class Children:
 
     def _rounds(self, rounds: Rounds) -> Iterator[Task]:
         """Each round is judged by itself, because nothing that happens in one may affect another."""
-        started = [run for run in self._runs if rounds.valid.start <= run[0].at < rounds.valid.end]
         begins = {
-            one: rounds.begin_of(_next_time(one) if self._is_stand_in(one, started, rounds) else one.time)
+            one: rounds.begin_of(_next_time(one) if self._is_stand_in(one, rounds) else one.time)
             for one in self._results
         }
         for begin in sorted(set(begins.values())):
             results = [one for one in self._results if begins[one] == begin]
-            runs = [run for run in started if rounds.begin_of(logical_time(run[0])) == begin]
+            runs = [run for run in self._runs if rounds.begin_of(logical_time(run[0])) == begin]
             self._check_round(results, runs)
-            due = self._completion(results, rounds)
+            due = self._completion(results)
             if due and len(results) == len(self._job.parents) and not any(one.late_results() for one in results):
                 task = Task(self._job, max(one.time for one in results), "child", due)
                 task.is_after_stray_ping = any(map(_may_be_stray_ping, results))
@@ -136,17 +134,48 @@ class Children:
                 if count <= number:
                     rule = "twice" if count else "mixed"
                     self._verdict.violate(rule, self._job.name, logical_time(run[0]), f"without {parent}")
+        for run in runs:
+            self._check_newest(results, run)
 
-    def _completion(self, results: list[Result], rounds: Rounds) -> Span | None:
-        """Return when each parent had certainly triggered the child. Disabling the child discards their results."""
-        dues = [[each.due for one in own for each in self._triggers(one)] for own in self._by_parent(results).values()]
-        if not all(dues):
-            return None
-        firsts = list(map(min, dues))
-        due = Span(max(one.start for one in firsts), max(one.end for one in firsts))
-        waited = Span(min(firsts).start, due.end)
-        is_discarded = touches_any(waited, [*self._job.disabled, *self._job.deleted])
-        return due if rounds.valid.surrounds(waited) and not is_discarded else None
+    def _check_newest(self, results: list[Result], run: Run) -> None:
+        """A parent's run that had begun before the round could be complete replaces the earlier results."""
+        wanted = self._by_parent([result for result in results if self._was_wanted(result, run[0].at)])
+        if not all(wanted.values()):
+            return
+        complete = max(min(result.earliest_end() for result in own) for own in wanted.values())
+        for result in results:
+            task = result.task
+            is_newer = all(other.time < result.time for other in wanted[task.job.name])
+            has_begun = any(attempt.process.at + SLACK < complete for attempt in task.attempts)
+            may_be_unknown = task.is_local or result.may_be_lost or result.late_results()
+            if is_newer and has_begun and not may_be_unknown and _next_time(result) is None:
+                self._verdict.violate("outdated", self._job.name, logical_time(run[0]), task.job.name)
+
+    def _completion(self, results: list[Result]) -> Span | None:
+        """Return when each parent's newest run had certainly triggered the child. Disabling it discards the results."""
+        firsts, parents = [], []
+        for own in self._by_parent(results).values():
+            displaced = set(map(_next_time, own))
+            runs = [result for result in own if result.task.legs or result.time not in displaced]
+            dues = {result: [trigger.due for trigger in self._triggers(result)] for result in runs}
+            if not any(dues.values()):
+                return None
+            firsts.append(min(due for some in dues.values() for due in some))
+            parents.append(dues)
+        complete = max(due.end for due in firsts)
+        ends = [complete]
+        for dues in parents:
+            # A run that is requested later holds up nothing.
+            relevant = [result for result in dues if result.task.due.start <= complete + SLACK]
+            last = max(relevant, key=lambda result: result.time)
+            if not dues[last]:
+                return None
+            ends.append(min(dues[last]).end)
+        due = Span(max(first.start for first in firsts), max(ends))
+        if due.end > complete and any(not self._triggers(result) for result in results):
+            return None  # that run can have failed while the child was waiting
+        is_discarded = touches_any(Span(min(firsts).start, due.end), [*self._job.disabled, *self._job.deleted])
+        return None if is_discarded else due
 
     def _uncertain(self, results: list[Result], runs: list[Run], due: Span | None) -> Iterator[Task]:
         """The record does not show which results have started the child, as after a lost run or a manual one."""
@@ -174,16 +203,16 @@ class Children:
 
     # "manual run counts for the next time"
 
-    def _is_stand_in(self, result: Result, started: list[Run], rounds: Rounds) -> bool:
+    def _is_stand_in(self, result: Result, rounds: Rounds) -> bool:
         time, begin = _next_time(result), rounds.begin_of(result.time)
         if time is None or rounds.begin_of(time) == begin:
             return False
         candidates = [one for one in self._results if _may_count(one, begin, rounds) and self._may_trigger(one)]
-        if result not in candidates or self._completes_own_round(result, candidates, rounds):
+        if result not in candidates or self._completes_own_round(result, candidates):
             return False
         processes = [Span(one.process.at, one.process.ended) for one in result.task.attempts]
         is_running = result.task.kind == "manual" and not result.may_be_lost and surrounded(moment(time), processes)
-        runs = [run for run in started if rounds.begin_of(logical_time(run[0])) == begin]
+        runs = [run for run in self._runs if rounds.begin_of(logical_time(run[0])) == begin]
         if is_running and self._lacks_a_partner(result, candidates, runs):
             return True
         return self._assumption.is_stand_in(self._job.name, result.task.job.name, result.time)
@@ -192,13 +221,13 @@ class Children:
         """Only a late result can change. Any other must be wanted in the end."""
         return self._was_wanted(result, inf) if result.late_results() else bool(result.possible(inf) & self._wanted)
 
-    def _completes_own_round(self, result: Result, candidates: list[Result], rounds: Rounds) -> bool:
+    def _completes_own_round(self, result: Result, candidates: list[Result]) -> bool:
         """Whether each other parent had certainly triggered the child in a round, and the result's own job had not."""
         others = [one for one in candidates if one is not result]
         if any(one.task.job is result.task.job for one in others):
             return False
         waiting = [one for one in others if _next_time(one) is None and one.latest_end() < result.earliest_end()]
-        return self._completion([*waiting, result], rounds) is not None
+        return self._completion([*waiting, result]) is not None
 
     def _lacks_a_partner(self, result: Result, candidates: list[Result], runs: list[Run]) -> bool:
         """Whether another parent never triggers the child in a round, apart from results that go with earlier ones."""

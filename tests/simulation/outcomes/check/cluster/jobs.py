@@ -48,7 +48,7 @@ class Job:
     def requests(self, *actions: str) -> list[Request]:
         return [one for one in self._timeline.requests if one.job == self.name and one.action in actions]
 
-    def rounds(self) -> list[Rounds]:
+    def rounds(self) -> Rounds:
         return rounds_of(self._timeline, self.name)
 
     def retry_delay(self, failures: int) -> float:
