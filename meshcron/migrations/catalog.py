@@ -1,4 +1,4 @@
-"""Applies the unapplied entries of an old log, and converts the state when the leader raises it to OLDEST."""
+"""Applies the unapplied entries of an old log, and converts the state when the leader raises its protocol."""
 
 from __future__ import annotations
 
@@ -12,13 +12,19 @@ from meshcron.migrations import rounds
 JUDGED_OPEN_RUNS = 7
 """The first protocol in which a run that does not end makes its job overdue."""
 
+SCHEDULED_ORDER = 13
+"""The first protocol in which the schedules alone decide the order of a job's parents."""
+
 
 class MigratingCatalog(Catalog):
     """The catalog of an agent whose disk may have the data of any release."""
 
     def _apply_once(self, entry: Entry) -> object:
-        if self._context.state.awaits_migration:
+        state = self._context.state
+        if state.awaits_migration:
             self._convert_for(entry)
+        if isinstance(entry, ProtocolVersion) and state.protocol < SCHEDULED_ORDER <= entry.protocol:
+            rounds.store_orders(self._context)
         return super()._apply_once(entry)
 
     def _convert_for(self, entry: Entry) -> None:

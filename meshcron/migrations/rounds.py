@@ -1,8 +1,4 @@
-"""Follows the decisions of a log from before protocol 10 about jobs with several parents.
-
-The catalog of that time paired the parents by itself. Today's only stores each result as an arrival, and the leader
-would pair results that the old cluster has already dealt with.
-"""
+"""Converts what older releases have stored about jobs with several parents."""
 
 from __future__ import annotations
 
@@ -17,8 +13,21 @@ PAIRED_BY_LEADER = 10
 """The first protocol with `Paired` entries."""
 
 
+def store_orders(context: EntryContext) -> None:
+    """Keep the order of each job's parents at the switch to protocol 13, from which on the schedules decide it."""
+    for uid, child in sorted(context.state.jobs.items()):
+        if child.job.has_several_parents and not child.job.disabled:
+            join = context.state.joins.get(uid) or Join(uid, ())
+            boundary_us = join.boundary_wall_us or join.since_wall_us or child.created_wall_us
+            context.add_pending(replace(join, boundary_wall_us=boundary_us))
+
+
 def follow_old_pairing(context: EntryContext, entry: Entry) -> None:
-    """Remove the arrivals that the old cluster has used. Call this before `entry` is applied."""
+    """Remove the arrivals that the old cluster has used. Call this before `entry` is applied.
+
+    Before protocol 10, the catalog paired the parents by itself. Today's only stores each result as an arrival, and the
+    leader would pair results that the old cluster has already dealt with.
+    """
     state = context.state
     if state.protocol >= PAIRED_BY_LEADER:
         return

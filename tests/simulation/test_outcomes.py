@@ -240,6 +240,16 @@ def broken_rules(record: Record) -> set[tuple[str, str]]:
     return {(one.rule, one.job) for one in judge(record).violations}
 
 
+@pytest.mark.parametrize("machines", ["", "machine web role=web"], ids=["alone", "cluster"])
+@pytest.mark.parametrize("step", ["fail a", "slow a 20"])
+def test_the_check_notices_a_child_that_ignores_the_newer_run_of_a_parent(monkeypatch, machines, step):
+    jobs = "job a second=10\njob b second=35\njob child parents=a,b"
+    story = parse(f"{machines}\n{jobs}\n23:58:20 {step}\n23:58:22 run a")
+    assert violations(story) == []
+    monkeypatch.setattr(Pairing, "_is_outdated", lambda *_: False)
+    assert ("outdated", "child") in broken_rules(play(story))
+
+
 # A manual run that counts for the next time
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from html import unescape
 
 import pytest
 
@@ -64,59 +65,51 @@ def test_the_form_stores_a_working_day_and_refuses_it_with_a_day_of_the_week(age
     assert "W cannot be combined with a day of week" in words(refused.body.decode())
 
 
+def daily_in(hours):
+    at = datetime.now(UTC) + timedelta(hours=hours)
+    return {"schedule": f"{at.minute} {at.hour} * * *"}
+
+
 def with_child(agent, prefix):
-    """Add hourly parents at :00 and :10 with a child, and return the second parent."""
+    """Add daily parents that are due in one and in two hours, and their child. Returns the parents."""
     parents = [
-        {"name": f"{prefix}-{name}", "schedule": f"{minute} * * * *", "command": "true", "disabled": True}
-        for name, minute in {"dump": 0, "sync": 10}.items()
+        {"name": f"{prefix}-{name}", "command": "true", "timezone": "UTC"} | daily_in(hours)
+        for name, hours in {"dump": 1, "sync": 2}.items()
     ]
     child = {"name": f"{prefix}-report", "command": "true", "parent_jobs": [parent["name"] for parent in parents]}
     for job in (*parents, child):
         agent.call("POST", "/v1/jobs", job)
-    return parents[1]
+    return parents
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_moving_a_parent_warns_only_if_it_changes_the_order(agent, way):
-    sync = with_child(agent, way)
-    warning = "changes the order of the parents of"
-    later = edited(agent, way, sync, {"schedule": "20 * * * *"})
-    assert warning not in later
+def test_moving_a_parent_warns_only_if_the_child_misses_a_run(agent, way):
+    _, sync = with_child(agent, way)
+    later = edited(agent, way, sync, daily_in(9))
+    assert "will miss one run" not in later
     assert f"Runs after {way}-sync" in agent.call("GET", f"/v1/jobs/{way}-report")["pairing"]
-    close_to_the_next = edited(agent, way, sync, {"schedule": "50 * * * *"})
-    assert warning in close_to_the_next
+    passed = unescape(edited(agent, way, sync, daily_in(-1)))
+    assert f'"{way}-report" will miss one run: the time of "{way}-sync" in this round has passed' in passed
     if way == "form":
         assert "runs after form-sync" in later
-        assert "runs after form-dump" in close_to_the_next
+        assert "runs after form-dump" in passed
 
 
 @pytest.mark.parametrize(
-    ("minutes", "last", "warnings"),
-    [((55, 30), "sync", 0), ((25, 50), "sync", 0), ((20, 0), "dump", 1)],
-    ids=["apart", "both later", "exchanged"],
+    ("hours", "last", "warns"),
+    [((2, 1), "dump", False), ((-3, -2), "sync", False), ((2, -1), "dump", True)],
+    ids=["exchanged", "both passed", "one passed"],
 )
-def test_apply_moves_two_parents_one_after_the_other_and_warns_of_their_final_order(agent, minutes, last, warnings):
-    prefix = f"both-{minutes[0]}"
-    sync = with_child(agent, prefix)
-    agent.call("PATCH", f"/v1/jobs/{prefix}-sync", {"schedule": "20 * * * *"})
-    dump = sync | {"name": f"{prefix}-dump"}
-    jobs = [job | {"schedule": f"{minute} * * * *"} for job, minute in zip((dump, sync), minutes, strict=True)]
+def test_apply_judges_the_new_schedules_of_two_parents_together(agent, hours, last, warns):
+    prefix = f"both-{hours[0]}-{hours[1]}"
+    jobs = [job | daily_in(hour) for job, hour in zip(with_child(agent, prefix), hours, strict=True)]
     for dry_run in (True, False):
         changes = agent.call("POST", "/v1/apply", {"jobs": jobs, "dry_run": dry_run})["changes"]
-        assert sum("changes the order" in str(change) for change in changes) == warnings
+        assert ("will miss one run" in str(changes)) == warns
     assert f"Runs after {prefix}-{last}" in agent.call("GET", f"/v1/jobs/{prefix}-report")["pairing"]
-
-
-def test_moving_a_parent_warns_if_it_has_too_many_children_to_keep_their_order(agent):
-    sync = with_child(agent, "many")
-    child = {"command": "true", "parent_jobs": ["many-dump", "many-sync"]}
-    agent.call("POST", "/v1/apply", {"jobs": [child | {"name": f"many-{number}"} for number in range(99)]})
-    assert edited(agent, "patch", sync, {"schedule": "11 * * * *"}) == "None"
-    agent.call("POST", "/v1/jobs", child | {"name": "many-last"})
-    assert 'for the others, such as "many-last"' in edited(agent, "patch", sync, {"schedule": "12 * * * *"})
 
 
 def test_set_states_the_pairing_of_the_children_after_each_change_of_a_schedule(agent, cli):
     with_child(agent, "set")
-    assert '"set-report" runs after set-sync' in cli("set", "set-sync", "--schedule", "12 * * * *").stderr
+    assert '"set-report" runs after set-sync' in cli("set", "set-sync", "--schedule", daily_in(3)["schedule"]).stderr
     assert "set-report" not in cli("set", "set-sync", "--retries", "1").stderr

@@ -7,11 +7,10 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.ledger.interface import Committed
-from meshcron.core.parent_order import moved_boundaries
+from meshcron.core.parents import ended_orders
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
@@ -19,6 +18,7 @@ from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.protocol import PROTOCOL
+from meshcron.migrations.catalog import MigratingCatalog
 from tests.unit.core.disk import CLUSTER, TOKEN, ending, member
 
 ZONE = "Europe/Berlin"
@@ -35,22 +35,25 @@ def local(time_us):
 class Family:
     """The parents a, b, c and so on have the schedules in a text, separated by `|`."""
 
-    def __init__(self, schedules, created_us):
+    def __init__(self, schedules, created_us, protocol=PROTOCOL):
         self.state, self.now_us, self._index = ReadableState(), created_us, 0
-        self._catalog = Catalog(self.state)
+        self._catalog = MigratingCatalog(self.state)
         self.starts = []
         """For each start of the child: the scheduled time of the run that it followed, and its own logical time."""
         self._apply(entries.Formed(CLUSTER, member(1), (TOKEN,)))
-        self._apply(entries.ProtocolVersion(PROTOCOL))
+        self.upgrade(protocol)
         self._parents = [
             self._put(name, text.strip()) for name, text in zip("abcd", schedules.split("|"), strict=False)
         ]
         self.child = self._put("child", "@manually", tuple(one.job.name for one in self._parents))
 
-    def edit(self, name, schedule):
-        """Give a parent another schedule, as the leader does, and return its previous definition."""
+    def upgrade(self, protocol=PROTOCOL):
+        self._apply(entries.ProtocolVersion(protocol))
+
+    def edit(self, name, **changes):
+        """Change a job, as the leader does."""
         old = self.state.named(name)
-        job = replace(old.job, schedule=schedule)
+        job = replace(old.job, **changes)
         self._apply(
             entries.JobPut(
                 job=job,
@@ -59,11 +62,11 @@ class Family:
                 wall_us=self.now_us,
                 cursor_wall_us=self.now_us,
                 next_wall_us=0,
-                boundaries=moved_boundaries(self.state, old.job, job, self.now_us),
+                boundaries=ended_orders(self.state, old.job, job),
             )
         )
         self._parents = [self.state.jobs[parent.uid] for parent in self._parents]
-        return old.job
+        self.child = self.state.named("child")
 
     def play(self, until_us, without=()):
         """Run the parents up to a time. Their scheduled times in `without` have no success."""

@@ -7,10 +7,12 @@ An upgrade must not move the runs of existing jobs.
 from zlib import crc32
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.core.schedule.rounds import shortest_interval_us
 from meshcron.core.schedule.schedule import parse
 from meshcron.domain.constants import DAY_US
+from meshcron.formats.protocol import OLDEST
 from meshcron.runtime.job_rounds import JobRounds
 from tests.unit.core.schedule_sets import ZONE, Family, local, wall_us
 
@@ -86,12 +88,14 @@ FRIDAYS = "2027-03-26 02:15", "2027-10-29 02:15"
 
 
 def starts_around_clock_changes(schedules):
-    """Return the child's starts in several rounds before and after each change. The jobs are added at 12:20."""
+    """Return the child's starts in several rounds before and after each change. The jobs are added at 12:20,
+    before an upgrade."""
     shortest_us = min(shortest_interval_us(parse(one)) for one in schedules.split("|"))
     days = 1 if 2 * shortest_us < DAY_US else 9 if shortest_us < 6 * DAY_US else 114
     starts = []
     for friday_us in map(wall_us, FRIDAYS):
-        family = Family(schedules, wall_us(f"{local(friday_us - days * DAY_US).date()} 12:20"))
+        family = Family(schedules, wall_us(f"{local(friday_us - days * DAY_US).date()} 12:20"), OLDEST)
+        family.upgrade()
         family.play(friday_us + (days + 3) * DAY_US)
         starts += family.starts
     return starts
@@ -129,23 +133,102 @@ def test_parents_with_two_times_a_week_on_other_days_start_the_child_twice():
     assert started_after("0 2 * * 1,4 | 0 3 * * 1,3", failed=[]) == ["Mon 03", "Thu 02"]
 
 
+@pytest.mark.parametrize("failed", ["2027-01-05 02:00", "2027-01-05 11:00"])
+def test_a_failure_does_not_shift_distant_parents_whose_times_alternate(failed):
+    starts = started_after("0 2 * * * | 0 11 * * 1-5; 0 13 * * 6,0", failed=[failed])
+    assert starts == ["Mon 11", "Wed 11", "Thu 11", "Fri 11", "Sat 13", "Sun 13"]
+
+
+def rounds(family, edits=None):
+    return JobRounds(family.state, family.child, family.now_us, edits)
+
+
 @pytest.mark.parametrize(
-    ("schedules", "added", "text"),
+    ("schedules", "text"),
     [
-        ("0 2 * * * | 30 2 * * *", "02:15", "Runs after b (02:30), with a of 02:00 that day"),
-        ("30 2 * * * | 0 2 * * 1-5", "12:00", "Runs after a (02:30), with b of 02:00 that day"),
-        ("0 2 * * * | 0 18 * * *", "12:00", "Runs after a (02:00), with b of 18:00 the day before"),
-        ("0 2 * * * | 0 18 * * *", "20:00", "Runs after b (18:00), with a of 02:00 that day"),
-        ("0 0 * * * | 59 5 * * *", "03:00", "Runs after b (05:59), with a of 00:00 that day"),
-        ("0 0 * * * | 0 6 * * *", "03:00", "Runs after a (00:00), with b of 06:00 the day before"),
-        ("0 * * * * | 45 * * * *", "12:50", "Runs after b (for example 01:45), with a of 01:00 that day"),
-        ("0 2 * * * | TZ=UTC 0 2 * * *", "12:00", "Runs after b (02:00 UTC), with a of 01:00 that day"),
-        ("0 * * * * | 0 2 * * *", "12:00", "Runs after b (02:00), with a run of a since the previous round"),
-        ("0 4 * * * | 0 5 * * 1-5; 0 9 * * 6,0", "12:00", "Runs after b (09:00), with a of 04:00 that day"),
-        ("0 2 * * 1,2 | 0 2 * * 4,5", "12:00", "Runs when each parent has triggered it since its last start"),
-        ("0 2 * * * | @manually", "12:00", "Runs when each parent has triggered it since its last start"),
+        ("0 2 * * * | 30 2 * * *", "b (02:30), with a of 02:00 that day"),
+        ("30 2 * * * | 0 2 * * 1-5", "a (02:30), with b of 02:00 that day"),
+        ("0 2 * * * | 0 11 * * *", "b (11:00), with a of 02:00 that day"),
+        ("0 2 * * * | 0 18 * * *", "a (02:00), with b of 18:00 the day before"),
+        ("0 14 * * * | 0 2 * * *", "a (14:00), with b of 02:00 that day"),
+        ("0 0 * * * | 0 12 * * *", "b (12:00), with a of 00:00 that day"),
+        ("0 2 * * 1-5 | 0 18 * * 1-5", "b (18:00), with a of 02:00 that day"),
+        ("0 2 * * 1-5 | 0 11 * * *", "b (11:00), with a of 02:00 that day"),
+        ("0 2 * * 1-5 | 0 3 * * * | 0 12 * * *", "c (12:00), with a of 02:00 that day and b of 03:00 that day"),
+        ("0 2 * * * | 0 10 * * * | 0 18 * * *", "c (18:00), with a of 02:00 that day and b of 10:00 that day"),
+        ("0 3 * * 1 | 0 3 * * 5", "a (03:00), with b of 03:00, 3 days before"),
+        ("0 3 1 * * | 0 3 15 * *", "b (03:00), with a of 03:00, 14 days before"),
+        ("0 2 * * * | 0 12 * * 1-5; 0 18 * * 6,0", "a (02:00), with b of 18:00 the day before"),
+        ("0 * * * * | 45 * * * *", "a (for example 02:00), with b of 01:45 that day"),
+        ("0 2 * * * | TZ=UTC 0 2 * * *", "b (02:00 UTC), with a of 01:00 that day"),
+        ("0 * * * * | 0 2 * * *", "b (02:00), with a run of a since the previous round"),
+        ("0 4 * * * | 0 5 * * 1-5; 0 9 * * 6,0", "b (09:00), with a of 04:00 that day"),
     ],
 )
-def test_the_pairing_is_stated_in_words(schedules, added, text):
-    family = Family(schedules, wall_us(f"2027-01-02 {added}"))
-    assert JobRounds(family.state, family.child, family.now_us).describe() == text
+def test_the_schedules_alone_decide_the_pairing(schedules, text):
+    for added in ("01:15", "02:15", "10:00", "14:50", "20:00"):
+        assert rounds(Family(schedules, wall_us(f"2027-01-02 {added}"))).describe() == f"Runs after {text}"
+
+
+@pytest.mark.parametrize("schedules", ["0 2 * * 1,2 | 0 2 * * 4,5", "0 2 * * * | @manually"])
+def test_parents_can_have_no_rounds(schedules):
+    family = Family(schedules, wall_us("2027-01-02 12:00"))
+    assert rounds(family).describe() == "Runs when each parent has triggered it since its last start"
+
+
+def upgraded_family():
+    """The last release has made `b` of 11:00 begin the rounds."""
+    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 10:00"), OLDEST)
+    family.upgrade()
+    return family
+
+
+@pytest.mark.parametrize(
+    ("edits", "last"),
+    [
+        ([], "a"),
+        ([("b", {"jitter": 60, "command": "false"}), ("child", {"parent_jobs": ("b", "a")})], "a"),
+        ([("child", {"disabled": True}), ("child", {"disabled": False})], "a"),
+        ([("b", {"schedule": "5 11 * * *"})], "b"),
+        ([("child", {"disabled": True}), ("a", {"timezone": "UTC"}), ("child", {"disabled": False})], "b"),
+        ([("child", {"parent_jobs": ("a",)}), ("child", {"parent_jobs": ("a", "b")})], "b"),
+    ],
+)
+def test_a_stored_child_keeps_its_order_until_the_schedule_of_a_parent_changes(edits, last):
+    family = upgraded_family()
+    for name, changes in edits:
+        family.edit(name, **changes)
+    assert rounds(family).describe().startswith(f"Runs after {last} ")
+
+
+def test_a_child_that_was_enabled_under_the_last_release_keeps_the_order_of_that_time():
+    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 01:00"), OLDEST)
+    family.edit("child", disabled=True)
+    family.play(wall_us("2027-01-04 09:00"))
+    family.edit("child", disabled=False)
+    family.upgrade()
+    assert rounds(family).describe().startswith("Runs after a ")
+
+
+@pytest.mark.parametrize(
+    ("schedules", "edited", "schedule", "passed_over", "starts"),
+    [
+        ("0 2 * * * | 0 4 * * *", "03:30", "0 3 * * *", ["b"], ["Wed 03"]),
+        ("0 2 * * * | 0 4 * * *", "03:30", "0 11 * * *", [], ["Tue 11", "Wed 11"]),
+        ("0 2 * * * | 0 4 * * *", "09:00", "0 11 * * *", [], ["Wed 11"]),
+        ("0 2 * * * | 0 4 * * *", "01:30", "0 1 * * *", ["b"], ["Wed 02"]),
+        ("0 2 * * * | 0 11 * * *", "12:00", "0 18 * * *", [], ["Wed 02"]),
+        ("0 2 * * * | 0 11 * * *", "19:00", "0 18 * * *", ["b"], []),
+        ("0 2 * * * | 0 4 * * *", "03:30", "0 3 * * 1,3-5", [], ["Wed 03"]),
+    ],
+)
+def test_an_edit_names_the_parent_whose_time_it_moves_into_the_past(schedules, edited, schedule, passed_over, starts):
+    family = Family(schedules, wall_us("2027-01-04 00:00"))
+    family.play(wall_us(f"2027-01-05 {edited}"))
+    family.starts.clear()
+    edits = {"b": replace(family.state.named("b").job, schedule=schedule)}
+    assert rounds(family, edits).passed_over() == passed_over
+    family.edit("b", schedule=schedule)
+    assert rounds(family).passed_over() == passed_over
+    family.play(wall_us("2027-01-06 12:00"))
+    assert [f"{local(tick):%a %H}" for tick, _ in family.starts] == starts

@@ -145,8 +145,8 @@ def test_a_waiting_result_stays_in_its_round_if_its_schedule_moves_a_little():
     assert desk.times("child") == [20, 80]
 
 
-@pytest.mark.parametrize(("enabled", "times"), [(5, [40, 100]), (20, [70])])
-def test_distant_parents_are_paired_from_the_one_that_is_first_due_after_the_child_is_enabled(enabled, times):
+@pytest.mark.parametrize(("enabled", "times"), [(5, [40, 100]), (20, [100])])
+def test_the_time_at_which_the_child_is_enabled_does_not_change_the_order_of_distant_parents(enabled, times):
     desk = family(minutely(10), minutely(40))
     desk.edit("child", disabled=True)
     desk.succeed_until(enabled)
@@ -249,6 +249,128 @@ def test_the_first_success_of_a_frequent_parent_may_follow_the_other_parent():
     assert desk.times("child") == [35]
 
 
+def with_frequent_success(**fields):
+    """`a` has succeeded at second 5, and is due again at 15 and 35. `b` is due at 20."""
+    desk = family("5,15,35 * * * * *", minutely(20))
+    desk.edit("a", **fields)
+    desk.finish("a", at=6)
+    return desk
+
+
+@pytest.mark.parametrize(("code", "times"), [(0, [20]), (1, [])])
+def test_the_child_waits_for_the_running_run_of_a_frequent_parent(code, times):
+    desk = with_frequent_success()
+    desk.finish("b", at=21)
+    assert desk.times("child") == []
+    desk.finish("a", code, at=25)
+    assert desk.times("child") == times
+
+
+@pytest.mark.parametrize("ending", ["failure", "kill"])
+def test_a_success_does_not_count_after_a_newer_run_has_ended_without_one(ending):
+    desk = with_frequent_success()
+    desk.advance_to(16)
+    if ending == "kill":
+        desk.ask(commands.StopRun(desk.processes("a")[-1].env["MESHCRON_RUN"]))
+    desk.finish("a", code=1, at=17)
+    desk.finish("b", at=21)
+    assert desk.times("child") == []
+    desk.finish("a", at=36)
+    assert desk.times("child") == [35]
+
+
+def test_the_child_waits_for_the_retry_of_a_newer_run():
+    desk = with_frequent_success(retries=1, retry_delay_us=10 * SECOND_US)
+    desk.finish("a", code=1, at=16)
+    desk.finish("b", at=21)
+    assert desk.times("child") == []
+    desk.succeed_until(33)
+    assert desk.times("child") == [20]
+
+
+def test_a_run_that_may_not_be_needed_does_not_hold_up_the_child():
+    desk = with_frequent_success()
+    desk.edit("a", only_if="changed")
+    desk.finish("b", at=21)
+    assert desk.times("child") == [20]
+
+
+def test_an_older_success_that_ends_last_does_not_replace_a_newer_failure():
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", concurrency="allow")
+    desk.advance_to(15)
+    desk.ask(commands.RunJob("a", {}))
+    desk.end(desk.processes("a")[-1].execution_id, 1)
+    desk.succeed_until(30)
+    assert desk.times("child") == []
+
+
+def test_a_child_for_failures_does_not_use_a_failure_after_a_newer_success():
+    desk = family(minutely(10), minutely(20))
+    desk.edit("child", when="failure")
+    desk.finish("a", code=1, at=11)
+    run(desk, "a", at=15)
+    desk.finish("b", code=1, at=21)
+    assert desk.times("child") == []
+
+
+def test_a_success_does_not_count_after_its_repeat_has_failed():
+    desk = family(minutely(10), minutely(20))
+    desk.finish("a", at=11)
+    desk.repeat(10, "a")
+    desk.finish("a", code=1, at=15)
+    desk.succeed_until(25)
+    assert desk.times("child") == []
+
+
+def test_busy_parents_do_not_starve_the_child():
+    """From second 12 on, `a` or `b` is always running."""
+    desk = family("2/10 * * * * *", "7/10 * * * * *")
+    desk.put("c", minutely(20))
+    desk.edit("child", parent_jobs=("a", "b", "c"))
+    for name, end in [("a", 8), ("b", 13), ("a", 18), ("c", 21)]:
+        desk.finish(name, at=end)
+    assert desk.times("child") == []
+    desk.finish("b", at=23)
+    assert desk.times("child") == [20]
+
+
+@pytest.mark.parametrize("lock", ["", "db"])
+def test_the_child_waits_for_both_manual_runs_if_the_failed_parent_ends_first(lock):
+    desk = family(minutely(10), minutely(20))
+    for name, code, end in [("a", 1, 11), ("b", 0, 21)]:
+        desk.edit(name, lock=lock)
+        desk.finish(name, code, at=end)
+    for name, time in [("a", 30), ("b", 32)]:
+        desk.advance_to(time)
+        desk.ask(commands.RunJob(name, {}))
+    desk.finish("a", at=35)
+    assert desk.times("child") == []
+    desk.finish("b", at=40)
+    assert desk.times("child") == [32]
+
+
+def test_a_round_does_not_wait_for_a_manual_run_that_stands_in_for_the_next():
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", concurrency="forbid")
+    desk.finish("a", at=11)
+    desk.advance_to(65)
+    desk.ask(commands.RunJob("a", {}))
+    desk.finish("b", at=72)
+    desk.succeed_until(85)
+    assert desk.times("child") == [20, 80]
+
+
+def test_a_round_waits_for_a_running_repeat_that_names_only_the_date():
+    desk = family("10 0 8 * * *", "20 0 8 * * *")
+    desk.succeed_until(15)
+    desk.repeat(MIDNIGHT, "a")
+    desk.finish("b", at=21)
+    assert desk.times("child") == []
+    desk.finish("a", at=25)
+    assert desk.times("child") == [20]
+
+
 def test_a_running_repeat_of_an_earlier_round_does_not_hold_up_the_current_one():
     desk = family(minutely(10), minutely(20))
     desk.succeed_until(75)
@@ -267,12 +389,12 @@ def test_parents_that_are_no_diamond_do_not_wait_for_a_run_that_a_manual_one_has
 
 def test_a_backfill_without_rounds_leaves_a_live_result_for_the_next_live_one():
     desk = family("@manually", "@manually")
-    run(desk, "a", at=10)
-    backfill(desk, "a", time=15, at=20)
-    backfill(desk, "b", time=15, at=30)
-    assert desk.times("child") == [15]
+    backfill(desk, "a", time=5, at=10)
+    run(desk, "a", at=20)
+    backfill(desk, "b", time=5, at=30)
+    assert desk.times("child") == [5]
     run(desk, "b", at=40)
-    assert desk.times("child") == [15, 40]
+    assert desk.times("child") == [5, 40]
 
 
 def test_a_live_start_without_rounds_leaves_a_backfill_for_that_of_the_other_parent():
@@ -297,7 +419,7 @@ def test_a_diamond_waits_for_the_branch_that_is_still_running_although_it_has_a_
     assert desk.times("child") == [10]
 
 
-def test_the_repair_of_a_diamond_does_not_wait_for_a_branch_that_is_running_for_another_time():
+def test_the_repair_of_a_diamond_waits_for_a_newer_run_of_the_other_branch():
     desk = diamond()
     run(desk, "root", at=10)
     desk.finish("middle")
@@ -306,6 +428,8 @@ def test_the_repair_of_a_diamond_does_not_wait_for_a_branch_that_is_running_for_
     desk.advance_to(15)
     desk.ask(commands.RunJob("a", {}))
     run(desk, "b", at=20)
+    assert desk.times("child") == []
+    desk.finish("a", at=25)
     assert desk.times("child") == [20]
 
 
