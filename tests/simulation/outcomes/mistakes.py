@@ -59,11 +59,12 @@ MISTAKES = {
         "    if run.last and run.last.status is not Status.SUCCESS:\n",
     ),
     "a late success starts no child": Mistake(
-        "catalog/children.py", "(not run.reported or is_corrected)", "not run.reported"
+        "catalog/children.py", "_outcome(progress) != progress.reported", "not progress.reported"
     ),
     "a disabled child is triggered": Mistake(
-        "catalog/children.py", "self._children(state) if not child.job.disabled)", "self._children(state))"
+        "catalog/children.py", "is not None\n        if child.job.disabled:", "is not None\n        if False:"
     ),
+    "a child does not wait for a server": Mistake("catalog/children.py", " or not is_held)", " or True)"),
     "one parent completes a round": Mistake(
         "leader/scheduling/pairing.py", " and chosen.keys() == self.roots.keys()", ""
     ),
