@@ -26,6 +26,7 @@ MISTAKES = {
     "a skip behind a repeat is silent": Mistake(
         "leader/placement/overlap.py", "DELAYED_BY_PAST if is_missed else reason", "reason"
     ),
+    "forbid skips behind a silent machine": Mistake("leader/placement/overlap.py", '"forbid" and is_known', '"forbid"'),
     "the pause of one machine skips all": Mistake("leader/scheduling/scheduler.py", "not all(held)", "not any(held)"),
     "a run is skipped instead of queued": Mistake(
         "leader/scheduling/scheduler.py", 'if verdict.what == "skip":', 'if verdict.what != "replace":'

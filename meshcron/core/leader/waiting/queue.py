@@ -18,7 +18,7 @@ from meshcron.domain.model import Instant, lowest_count
 from meshcron.domain.reasons import WAITING_TO_START
 from meshcron.formats import entries
 from meshcron.formats.pending import WaitingRun
-from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
+from meshcron.formats.rows import Drop, ExecutionRow, JobRow, PendingRow, Row
 
 
 class WaitingRuns:
@@ -46,6 +46,8 @@ class WaitingRuns:
                     self._obstacles.forget(key)
             elif isinstance(row, JobRow) and row.current:
                 self._requeue(self._state.pending.get(row.uid, ()))
+            elif self._state.waiting and isinstance(row, ExecutionRow):
+                self._obstacles.doubts.on_record(row.execution)
         self._obstacles.order.on_entry_applied(rows)
         if isinstance(entry, entries.Pause | entries.ProtocolVersion):
             self._requeue(self._state.waiting)

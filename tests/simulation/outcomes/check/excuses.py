@@ -103,12 +103,14 @@ def _is_paused_child_dropped(work: Work, task: Task) -> bool:
 
 
 def _is_forbidden(work: Work, task: Task) -> bool:
-    """Another live run is open. One that only waits behind a repeat does not count."""
+    """Another live run is open. One that has ended unseen, or only waits behind a repeat, does not count."""
     if task.runs or not task.is_live or _option(work, task, "concurrency") != "forbid":
         return False
     repeats = [work.active(one) for one in work.runs_of(task.job) if one.origin == "repeat"]
     arrival = _arrival(work, task)
     for rival in _rivals(work, task):
+        if rival.runs and not work.expects_retry(rival.runs[-1]) and rival.runs[-1].ended + SLACK < task.due.start:
+            continue
         is_behind_repeat = any(one.surrounds(arrival) for one in repeats)
         if not is_behind_repeat and work.open(rival).touches(arrival) and (rival.runs or rival.due < task.due):
             return True

@@ -133,7 +133,8 @@ def _has_lost_its_tag(waits: Waits, duty: Duty) -> bool:
 
 def _is_not_caught_up(waits: Waits, duty: Duty) -> bool:
     job = duty.task.job
-    return _is_start_of(duty, "scheduled", "child") and job.catch_up == "skip" and touches_any(duty.wait, duty.blocks)
+    is_late = touches_any(duty.wait, [*duty.blocks, *_doubts(waits, duty)])
+    return _is_start_of(duty, "scheduled", "child") and job.catch_up == "skip" and is_late
 
 
 def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
@@ -146,7 +147,7 @@ def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
         return True  # a run with conditions always waits for a moment
     newer = [one for one in rivals if one.end >= task.due.start - SLACK]
     turns += waits.lock_holders(task.job) * task.job.has_conditions  # "conditions at a lock"
-    return touches_any(duty.wait, [*duty.blocks, *turns]) and touches_any(duty.wait, newer)
+    return touches_any(duty.wait, [*duty.blocks, *turns, *_doubts(waits, duty)]) and touches_any(duty.wait, newer)
 
 
 def _is_second_manual_run(waits: Waits, duty: Duty) -> bool:
@@ -176,9 +177,22 @@ def _is_forbidden(waits: Waits, duty: Duty) -> bool:
     task, job = duty.task, duty.task.job
     if duty.kind != "start" or job.concurrency != "forbid" or (task.legs and not job.has("otherwise")):
         return False
-    spans = [span for one in waits.rivals(task) for span in waits.busy(one)]
-    spans += _waiting_rivals(waits, duty) * (job.has("lock") or job.has_conditions)
-    return touches_any(_arrival(waits, duty), spans)
+    if touches_any(duty.due, (span for rival in waits.rivals(task) for span in waits.known_busy(rival))):
+        return True
+    may_wait = (job.has("lock") or job.has_conditions) and not _must_all_catch_up(waits, duty)
+    return may_wait and touches_any(_arrival(waits, duty), _waiting_rivals(waits, duty))
+
+
+def _must_all_catch_up(waits: Waits, duty: Duty) -> bool:
+    """Whether a time was certainly missed, so that `catch_up: all` lets it wait however many others do."""
+    is_missed = surrounded(duty.due, waits.fleet.outages("", "without a leader"))
+    return duty.task.job.catch_up == "all" and duty.task.kind == "scheduled" and is_missed
+
+
+def _doubts(waits: Waits, duty: Duty) -> list[Span]:
+    """Return when `forbid` can have made a run wait for the report of the previous one."""
+    rivals = waits.rivals(duty.task) * (duty.task.job.concurrency == "forbid")
+    return [span for rival in rivals for span in waits.unreported(rival)]
 
 
 def _finds_a_waiting_run(waits: Waits, duty: Duty) -> bool:
@@ -188,7 +202,11 @@ def _finds_a_waiting_run(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_queue_full(waits: Waits, duty: Duty) -> bool:
-    return duty.task.job.concurrency == "queue" and _finds_a_waiting_run(waits, duty)
+    job = duty.task.job
+    has_queue = job.concurrency == "queue" or (
+        duty.task.kind == "manual" and touches_any(duty.due, _doubts(waits, duty))
+    )
+    return has_queue and _finds_a_waiting_run(waits, duty) and not _must_all_catch_up(waits, duty)
 
 
 def _is_second_at_lock(waits: Waits, duty: Duty) -> bool:

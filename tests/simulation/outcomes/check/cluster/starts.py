@@ -138,7 +138,7 @@ class Starts:
         is_rerun = job.has("on_lost") and self._waits.may_be_lost_unseen(duty)  # it has a deadline of its own
         if process.at > duty.deadline.end + SLACK and not is_rerun and not is_extended and not is_paused_child:
             previous = [span for one in self._waits.rivals(task) for span in self._waits.busy(one)]
-            if task.kind == "child" and job.concurrency == "queue" and touches_any(task.due, previous):
+            if task.kind == "child" and job.concurrency in ("queue", "forbid") and touches_any(task.due, previous):
                 self._verdict.allow("queued child")
             else:
                 self._violate("condition", task, "after its start deadline")
@@ -156,10 +156,7 @@ class Starts:
             ):
                 self._violate("unwanted", task, "it catches up despite catch_up: skip")
             newer = [
-                one
-                for one in self._waits.rivals(task)
-                if one.due.start > task.due.end and absence.surrounds(one.due)
-                if not touches_any(one.due, fleet.leaderless)  # "older run catches up too"
+                one for one in self._waits.rivals(task) if one.due.start > task.due.end and absence.surrounds(one.due)
             ]
             if (
                 job.catch_up == "latest"
@@ -168,7 +165,8 @@ class Starts:
             ):
                 self._violate("unwanted", task, "it catches up although a newer run does")
         for other in self._waits.rivals(task) if job.concurrency == "forbid" else ():
-            is_undisturbed = not touches_any(Span(other.due.start, process.at), [*duty.blocks, *job.deleted])
+            disturbances = [*duty.blocks, *job.deleted, *self._waits.unreported(other)]
+            is_undisturbed = not touches_any(Span(other.due.start, process.at), disturbances)
             running = [
                 Span(one.process.at, one.end.start)
                 for one in other.attempts

@@ -14,7 +14,7 @@ from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.legs import loss_of
 from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE, RECOVERY, padded
 from tests.simulation.outcomes.check.cluster.tasks import Task
-from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, touches_any
+from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, moment, touches_any
 
 WAKING = 12
 """The seconds in which a machine is woken, once the cluster knows that it is offline."""
@@ -57,6 +57,24 @@ class Waits:
         """Return when a task was possibly in progress."""
         return self._busy[task]
 
+    def known_busy(self, task: Task) -> list[Span]:
+        """Return when the cluster can have known that a task was in progress. A silent machine proves nothing."""
+        fleet, known = self.fleet, {}
+        for leg in (leg for leg in task.legs if not leg.may_continue and not task.job.has("reboots")):
+            process = leg.last.process
+            end = moment(process.ended)
+            if not touches_any(Span(process.ended, leg.last.reported), fleet.outages("", "losing packets")):
+                detected = [away.start + DETECTION for away in fleet.away(process.machine) if away.touches(end)]
+                known[process.at] = max([process.ended, *detected])
+        return [Span(span.start, min(span.end, known.get(span.start, inf))) for span in self._busy[task]]
+
+    def unreported(self, task: Task) -> list[Span]:
+        """Return when a task was possibly open on a machine that could not report its end."""
+        machines = {attempt.machine for attempt in task.attempts}
+        machines |= {machine for duty in self.duties[task] for machine, _ in self.stranded[duty]}
+        silences = (span for machine in sorted(machines) for span in self.fleet.unreachable(machine))
+        return [silence for silence in silences if touches_any(silence, self._busy[task])]
+
     def open(self, task: Task) -> Span:
         """Return the longest period in which a task can have been waiting or running."""
         ends = [one.wait.end for one in self.duties[task]] + [one.end for one in self._busy[task]]
@@ -75,7 +93,7 @@ class Waits:
         job = duty.task.job
         pauses = [*job.possibly_paused, *(span for one in duty.machines for span in self.fleet.paused(one))]
         pauses *= duty.task.kind == "child"
-        if job.concurrency == "queue" and duty.task.kind in ("child", "manual"):  # "queued child"
+        if job.concurrency in ("queue", "forbid") and duty.task.kind in ("child", "manual"):  # "queued child"
             pauses += [Span(one.process.at, one.reported) for task in self.rivals(duty.task) for one in task.attempts]
         at = end_of_wait(duty.due.end, pauses) + job.deadline
         at = end_of_wait(at, job.possibly_paused)  # nothing is given up while the cluster is paused

@@ -42,7 +42,7 @@ class Leader:
 
     def lead(self) -> None:
         parts = self.book.state, self.clock, self.intents
-        obstacles = Obstacles(*parts, None, lambda _now: INDEFINITE_US)
+        obstacles = Obstacles(*parts, None, lambda _now: INDEFINITE_US, lambda _state, _now: False)
         decisions = Decisions(*parts, obstacles, lambda *args: args[-1].wall_us)
         self.waiting_runs = WaitingRuns(parts[0], obstacles, decisions, JobGuard(parts[0], contains_errors=False))
 
