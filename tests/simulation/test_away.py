@@ -274,8 +274,12 @@ def test_setting_the_clocks_back_an_hour_does_not_delay_a_queued_run() -> None:
     worker.crash()
     for host in world.hosts:
         host.turn_clock(-HOUR_US)
-    assert world.run_until(lambda: any(one.awaits_agent for one in runs_of(world, uid)), 200)
-    waiting = [one for one in runs_of(world, uid) if one.awaits_agent]  # a tick from after the step may wait too
-    (old,) = (one for one in waiting if one.scheduled_wall_us > worker.now().wall_us + HOUR_US // 2)
+
+    def from_before_the_step() -> list[Execution]:
+        waiting = (run for run in runs_of(world, uid) if run.awaits_agent)
+        return [run for run in waiting if run.scheduled_wall_us > worker.now().wall_us + HOUR_US // 2]
+
+    assert world.run_until(lambda: bool(from_before_the_step()), 200)
+    (old,) = from_before_the_step()
     worker.start()
     assert world.run_until(lambda: world.starts[old.id] == 1, 15)

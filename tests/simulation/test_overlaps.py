@@ -165,6 +165,15 @@ def test_all_missed_times_run_in_order_although_runs_must_not_overlap(job, lasts
     assert (scene.started(), scene.records) == ([0, 20, 40, 60, 80], [SUCCESS] * 5)
 
 
+@pytest.mark.parametrize("concurrency", ["forbid", "queue"])
+def test_the_next_time_does_not_overtake_the_missed_ones(concurrency):
+    scene = Scene(2, catch_up="all", concurrency=concurrency)
+    scene.world.lasts_us = SECOND_US // 10
+    scene.outage(scene.leader, "down", 5, 77.5)
+    scene.until(95)
+    assert (scene.started(), scene.records) == ([0, 20, 40, 60, 80], [SUCCESS] * 5)
+
+
 def test_missed_times_do_not_replace_each_other():
     scene = Scene(2, catch_up="all", concurrency="replace")
     scene.world.lasts_us = SECOND_US

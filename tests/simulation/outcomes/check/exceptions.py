@@ -172,10 +172,6 @@ EXCEPTIONS = {
     ),
     # A job runs again, or beside a run that excludes it.
     "children start again": Citation("job-rules.md", "These children start again when the machine has caught up."),
-    "older run catches up too": Citation(
-        "known-limits.md",
-        "A run waits, and the cluster has no leader when the next is due | Both can start, despite `catch_up: latest`",
-    ),
     "rerun waits for a condition": Citation(
         "known-limits.md",
         "A lost run reports a success after its rerun has begun to wait for a condition | "

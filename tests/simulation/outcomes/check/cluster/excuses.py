@@ -177,16 +177,19 @@ def _is_forbidden(waits: Waits, duty: Duty) -> bool:
     task, job = duty.task, duty.task.job
     if duty.kind != "start" or job.concurrency != "forbid" or (task.legs and not job.has("otherwise")):
         return False
-    if touches_any(duty.due, (span for rival in waits.rivals(task) for span in waits.known_busy(rival))):
+    rivals = [rival for rival in waits.rivals(task) if not _must_catch_up(waits, rival, task)]
+    if touches_any(duty.due, (span for rival in rivals for span in waits.known_busy(rival))):
         return True
-    may_wait = (job.has("lock") or job.has_conditions) and not _must_all_catch_up(waits, duty)
+    may_wait = (job.has("lock") or job.has_conditions) and not _must_catch_up(waits, task)
     return may_wait and touches_any(_arrival(waits, duty), _waiting_rivals(waits, duty))
 
 
-def _must_all_catch_up(waits: Waits, duty: Duty) -> bool:
-    """Whether a time was certainly missed, so that `catch_up: all` lets it wait however many others do."""
-    is_missed = surrounded(duty.due, waits.fleet.outages("", "without a leader"))
-    return duty.task.job.catch_up == "all" and duty.task.kind == "scheduled" and is_missed
+def _must_catch_up(waits: Waits, *tasks: Task) -> bool:
+    """Whether one outage has certainly missed all these times, so that `catch_up: all` lets each of them wait."""
+    if not all(task.job.catch_up == "all" and task.kind == "scheduled" for task in tasks):
+        return False
+    outages = waits.fleet.outages("", "without a leader")
+    return any(all(outage.surrounds(task.due) for task in tasks) for outage in outages)
 
 
 def _doubts(waits: Waits, duty: Duty) -> list[Span]:
@@ -206,7 +209,7 @@ def _is_queue_full(waits: Waits, duty: Duty) -> bool:
     has_queue = job.concurrency == "queue" or (
         duty.task.kind == "manual" and touches_any(duty.due, _doubts(waits, duty))
     )
-    return has_queue and _finds_a_waiting_run(waits, duty) and not _must_all_catch_up(waits, duty)
+    return has_queue and _finds_a_waiting_run(waits, duty) and not _must_catch_up(waits, duty.task)
 
 
 def _is_second_at_lock(waits: Waits, duty: Duty) -> bool:
