@@ -19,6 +19,7 @@ from meshcron.core.catalog.state.notice_queues import (
     BATCH_US,
     ERROR_CHARS_MAX,
     GIVE_UP_US,
+    WAITING_MAX,
     Address,
     Queue,
     QueuedNotice,
@@ -133,13 +134,19 @@ class Notifier:
         self._due_cluster_us = None
         tries = Counter(name for name, _ in self._in_flight)
         due: list[Address] = []
+        is_half_full = self._state.notices.is_half_full()
         for address, queue in self._state.notices.queues.items():
             receiver = self._state.receivers.get(address[0])
             if receiver is None or address in self._in_flight or tries[address[0]] >= TRIES_MAX:
                 continue
             alone = is_unbatched(receiver)
-            # A template has one `{status}` for a whole message, so a recovery must not wait for a failure to join it.
-            at_us = queue.due_us(alone=alone) if alone or receiver.template else self._plan_batch(queue, now_us)
+            if is_half_full or len(queue.waiting) >= WAITING_MAX:  # waiting for more could make the queues overflow
+                at_us = Queue(replace(queue.head, calm_us=0), queue.waiting).due_us(alone=alone)
+            elif alone or receiver.template:
+                # A template has one `{status}` for a message, so a recovery must not wait for a failure to join it.
+                at_us = queue.due_us(alone=alone)
+            else:
+                at_us = self._plan_batch(queue, now_us)
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
@@ -160,7 +167,7 @@ class Notifier:
         if self._released.get(head.address) == head.calm_us - BATCH_US:
             head = replace(head, calm_us=0)
         due_us, until_us = Queue(head, queue.waiting).due_us(alone=False), head.tried_us + RECOVERY_HOLD_US
-        may_hold = head.tried_us and not (head.message or head.error or self._state.notices.is_half_full(queue))
+        may_hold = head.tried_us and not (head.message or head.error or 2 * len(queue.waiting) >= WAITING_MAX)
         if due_us is None or due_us >= until_us or not may_hold:
             return due_us
         others = dropwhile(lambda queued: queued.notice.event == "recovery", queue.waiting.values())

@@ -14,7 +14,7 @@ from tests.unit.cli.conftest import Reply, refused
 def receiver(name: str, **more: Any) -> dict[str, Any]:
     """Return a receiver as the API represents it."""
     shown = {"name": name, "kind": "mail", "to": "ops@example.org", "on": ["failure"], "every_job": True, "digest": ""}
-    return {**shown, "last": None, **more}
+    return {**shown, "last": None, "given_up": 0, **more}
 
 
 def test_notify_add_needs_only_a_name_and_an_address(cli: Any, agent: Any) -> None:
@@ -72,6 +72,12 @@ def test_notify_ls_shows_failed_deliveries_with_their_reason(cli: Any, agent: An
     assert "the owner of each job  failure (only of jobs that name it)  -" in lines[2]
     agent.will_respond("GET", "/v1/notify", Reply(200, []))
     assert "meshcron notify add me me@example.org" in cli("notify", "ls").stderr
+
+
+def test_notify_ls_does_not_say_ok_after_notifications_were_dropped(cli: Any, agent: Any) -> None:
+    last = {"at": "2030-01-01T00:00:00Z", "status": "ok", "error": ""}
+    agent.will_respond("GET", "/v1/notify", Reply(200, [receiver("ops", last=last, given_up=7)]))
+    assert "incomplete: 7 not delivered" in cli("notify", "ls").stdout
 
 
 def test_notify_test_shows_the_result_of_each_agent(cli: Any, agent: Any) -> None:

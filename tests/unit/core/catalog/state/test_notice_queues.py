@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from meshcron.core.catalog.state.notice_queues import (
+    GIVE_UP_US,
     QUEUES_MAX,
     WAITING_IN_ALL_MAX,
     WAITING_MAX,
@@ -12,9 +15,11 @@ from meshcron.core.catalog.state.notice_queues import (
 from meshcron.domain.notices import EventType, Notice
 
 
-def add(queues: NoticeQueues, number: int, to: str = "", event: EventType = "success") -> None:
+def add(
+    queues: NoticeQueues, number: int, to: str = "", event: EventType = "success", *, has_new_rules: bool = True
+) -> None:
     notice = Notice(event=event, job="backup", at_wall_us=number)
-    queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False)
+    queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False, has_new_rules=has_new_rules)
 
 
 def test_the_total_number_of_queued_notices_is_bounded() -> None:
@@ -50,7 +55,7 @@ def test_an_empty_notification_queue_is_removed_when_there_are_too_many_queues()
         add(queues, number, to)
         if number:
             queues.begin_attempt(("ops", to), number, "c", alone=False)
-            queues.end_attempt(queues.queues["ops", to].head.message, ("ops", to), number, "")
+            queues.end_attempt(queues.queues["ops", to].head.message, ("ops", to), number, "", has_new_rules=True)
     add(queues, QUEUES_MAX, "new")
     assert len(queues.queues) == QUEUES_MAX
     assert [to for _, to in list(queues.queues)[:2]] == ["0000", "0002"]
@@ -66,5 +71,32 @@ def test_a_daily_summary_is_a_message_of_its_own() -> None:
     while queue.waiting:
         queues.begin_attempt(("ops", ""), 1, "c", alone=False)
         sent.append([one.event for one in queue.message().notices])
-        queues.end_attempt(queue.head.message, ("ops", ""), 1, "")
+        queues.end_attempt(queue.head.message, ("ops", ""), 1, "", has_new_rules=True)
     assert sent == [["success", "output"], ["digest"], ["success"]]
+
+
+@pytest.mark.parametrize(("has_new_rules", "kept"), [(False, WAITING_MAX), (True, 150)])
+def test_an_address_has_its_own_limit_only_beside_the_last_release(has_new_rules: bool, kept: int) -> None:
+    queues = NoticeQueues()
+    for number in range(150):
+        add(queues, number, has_new_rules=has_new_rules)
+    assert queues.count == kept
+
+
+def test_dropped_notices_count_as_given_up_for_a_day_although_deliveries_succeed() -> None:
+    queues = NoticeQueues()
+
+    def given_up_after_delivery(now_us: int) -> list[int]:
+        queue = queues.queues["ops", ""]
+        while queue.waiting:
+            queues.begin_attempt(("ops", ""), now_us, "c", alone=False)
+            queues.end_attempt(queue.head.message, ("ops", ""), now_us, "", has_new_rules=True)
+        return [delivery.given_up for delivery in queues.deliveries(0)]
+
+    for number in range(WAITING_IN_ALL_MAX + 5):
+        add(queues, number)
+    assert given_up_after_delivery(1) == [5]
+    add(queues, 2000)
+    assert given_up_after_delivery(GIVE_UP_US) == [5]
+    add(queues, 2001)
+    assert given_up_after_delivery(GIVE_UP_US + 1) == [0]
