@@ -85,7 +85,8 @@ def random_job(home, name, **fixed):
         {"blackout": (rng.choice((BLACKOUT, BLACKOUT, ALWAYS)),)},
         *[standalone] * 3 * (job.tags != {"sleeps": "yes:1"}),
     ]
-    return replace(job, **(fixed or rng.choice(kinds)))
+    job = replace(job, **(fixed or rng.choice(kinds)))
+    return replace(job, concurrency="queue") if job.only_if and job.concurrency == "replace" else job
 
 
 def add_jobs(home):

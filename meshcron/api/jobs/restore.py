@@ -80,7 +80,7 @@ class RestoreHandler(Handler):
         bodies = []
         async for at, item in paced(enumerate(items)):
             bodies.append(_body(at, item))
-        jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies})
+        jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies}, is_restore=True)
         async for at, body in paced(enumerate(bodies)):
             jobs.add(at, body)
         jobs.reject_cycles()

@@ -135,7 +135,7 @@ async def _definition_before(service: Service, view: JobView, own: Sequence[Step
 
 def _validate(service: Service, job: Job, future_parents: Sequence[str]) -> None:
     """Checks a job as `apply` does. Its secrets, calendars, receivers or parents may be gone."""
-    jobs = JobSet(service, "", future_parents)
+    jobs = JobSet(service, "", future_parents, is_restore=True)
     jobs.add(0, json.loads(json.dumps(compact(job))))
     jobs.reject_cycles()
     for error in jobs.errors:

@@ -50,7 +50,7 @@ def test_a_container_job_with_a_timeout_lock_or_replace_policy_must_be_stoppable
     `must_stop` flag."""
     # The job's `only_if` check also runs in the container, but has no such flag. A job without a container never has
     # it.
-    job = forms.job_form(JOB | fields | {"container": "db", "only_if": "pg_isready"})
+    job = forms.job_form(JOB | fields | {"container": "db", "only_if": "pg_isready"}, is_restore=True)
     specs = spec_of(job, 1, 1), check_of(job, 1, 1), spec_of(forms.job_form(JOB | fields), 1, 1)
     assert [(spec.container, spec.must_stop) for spec in specs] == [("db", must_stop), ("db", False), ("", False)]
 

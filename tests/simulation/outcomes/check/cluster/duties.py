@@ -73,15 +73,13 @@ def _counted(task: Task, fleet: Fleet) -> Iterator[Duty]:
     """A run starts on one machine as soon as one is ready, and on as many as are ready then, up to its count."""
     span = Span(task.due.start, max([task.due.end, *(leg.first.at for leg in task.legs)]))
     for leg in task.legs:
-        has_choice = leg is task.legs[0] and not (task.count > 1 and task.job.has("only_if"))
-        others = [one for one in fleet.names if has_choice and task.job.matches(one, span)]
+        others = [one for one in fleet.names if leg is task.legs[0] and task.job.matches(one, span)]
         yield Duty(task, "start", list(dict.fromkeys([leg.first.machine, *others])), task.due, leg.first, leg)
     if not task.legs:
         yield Duty(task, "start", task.candidates(fleet, span), task.due, None)
         return
     ready = [one for one in fleet.names if task.job.matches(one, span) and is_ready(task, fleet, one, span)]
-    is_checked = task.job.has("only_if") and len(ready) < len(task.candidates(fleet, span))  # "chosen before the check"
-    if len(task.legs) < min(task.count, len(ready)) and not is_checked:
+    if len(task.legs) < min(task.count, len(ready)):
         yield Duty(task, "start", [one for one in ready if not task.leg_on(one)], task.due, None)
     elif len(task.legs) < task.count:
         for one in (one for one in task.candidates(fleet, span) if not task.leg_on(one)):
