@@ -14,7 +14,7 @@ from tests.systemd.clusters import cluster_of_three
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
-CURL = "curl -fsS -m 10 --retry 5 -o /dev/null"
+CURL = "curl -fsS -m 10 --retry 5 --retry-connrefused -o /dev/null"
 
 PERIOD_S, GRACE_S = 40, 5
 

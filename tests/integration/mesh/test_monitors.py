@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
+import time
 
 import pytest
 from healthchecks_decorator import healthcheck
 
 from meshcron.api.application import BODY_DROPPED
+from meshcron.formats.api_constants import ping_example
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
 from tests.integration.mesh.commands import cli
-from tests.integration.mesh.real_cluster import RealCluster
+from tests.integration.mesh.real_cluster import RealCluster, three_voters
 from tests.ports import free_port
 from tests.unit.api.api_client import Client
 
@@ -125,3 +128,23 @@ def test_an_agent_refuses_to_start_if_its_port_for_monitor_pings_is_in_use(tmp_p
     with socket.create_server(("127.0.0.1", 0)) as taken:
         error = refusal(tmp_path / "data", "--ping-http", f"127.0.0.1:{taken.getsockname()[1]}")
     assert error.endswith("choose another with --ping-http")
+
+
+def test_the_printed_line_outlasts_a_refused_connection_and_the_lack_of_a_leader(directory):
+    """Without its own backoff, curl would give up after five responses that each ask for a pause of one second."""
+    with three_voters(directory) as cluster:
+        agent, *others = cluster.agents
+        line, _ = ping_example(cli(agent, "monitor add router @daily").stdout.strip())
+        port = agent.url.rpartition(":")[2]
+        agent.kill()
+        for other in others:
+            other.pause()
+        command = ["sh", "-c", line.replace("your-task", "true")]
+        with subprocess.Popen(command, env={"PATH": os.environ["PATH"]}, stderr=subprocess.PIPE, text=True) as task:
+            agent.start("--http", f"127.0.0.1:{port}")
+            assert "Failed to connect" in task.stderr.readline()
+            time.sleep(7)
+            assert task.poll() is None
+            cluster.heal()
+            assert task.wait(60) == 0
+        assert [execution["status"] for execution in agent.executions("router")] == ["success"]
