@@ -1,38 +1,43 @@
-"""Reports the loss of the leader correctly for a request that consists of several writes."""
+"""Reports errors correctly for a request that changes several jobs: most errors promise that nothing was stored."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
 
-from meshcron.errors import NoLeader, NotLeader, OutcomeUnknown
+from meshcron.domain.commands import JobResponse
+from meshcron.domain.reasons import shortlist
+from meshcron.errors import Conflict, InvalidRequest, MeshcronError, NoLeader, NotLeader, OutcomeUnknown, PartlyApplied
 
-Result = TypeVar("Result")
-
-NOT_PROPOSED = (NoLeader, NotLeader)
-"""The errors that promise a client that its request has changed nothing."""
+NAMES_SHOWN_MAX = 10
+"""How many of the changed jobs an error message names."""
 
 
 class WriteSeries:
     """The writes of one request."""
 
     def __init__(self) -> None:
-        self._may_have_written = False
+        self._changed: list[str] = []
 
-    async def write(self, *writes: Awaitable[Result]) -> list[Result]:
-        """Run the writes concurrently, wait for all, and return their results.
+    async def write(self, *writes: Awaitable[JobResponse]) -> None:
+        """Run the writes concurrently, and wait for all.
 
-        Raises the first error. If that is the lack of a leader, and another write may have taken effect, raises
-        OutcomeUnknown instead.
+        Raises the first error if the request has changed nothing. Otherwise raises OutcomeUnknown if repeating the
+        request can complete it, or else PartlyApplied. Both name the changed jobs.
         """
         outcomes = await asyncio.gather(*writes, return_exceptions=True)
-        self._may_have_written |= not all(isinstance(outcome, NOT_PROPOSED) for outcome in outcomes)
-        results = []
-        for outcome in outcomes:
-            if isinstance(outcome, NOT_PROPOSED) and self._may_have_written:
-                raise OutcomeUnknown("the leader was lost, and only some of the jobs may be stored; try again")
-            if isinstance(outcome, BaseException):
-                raise outcome
-            results.append(outcome)
-        return results
+        self._changed += [outcome.view.job.name for outcome in outcomes if isinstance(outcome, JobResponse)]
+        errors = [outcome for outcome in outcomes if isinstance(outcome, BaseException)]
+        if not errors:
+            return
+        for error in errors:
+            if not isinstance(error, MeshcronError):
+                raise error  # a bug promises nothing
+        error = next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
+        if not self._changed:
+            raise error
+        changed = f"this request has already changed {shortlist(self._changed, NAMES_SHOWN_MAX)}"
+        if isinstance(error, OutcomeUnknown | NoLeader | NotLeader):
+            raise OutcomeUnknown(f"the leader was lost, and {changed}, and possibly other jobs; try again")
+        why = f"{error.field}: {error.why}" if isinstance(error, InvalidRequest | Conflict) else str(error)
+        raise PartlyApplied(f"{why}, but {changed}", getattr(error, "hint", "") or "try again", self._changed)

@@ -46,6 +46,7 @@ class Mistake(TypedDict):
 class Problem(Mistake):
     code: Annotated[str, about("A machine-readable code, such as unknown_job.")]
     outcome: NotRequired[Annotated[str, about("For an unknown run: success if it has deleted its job, or unknown.")]]
+    changed: NotRequired[Annotated[list[str], about("For partly_applied: the jobs that were stored or deleted.")]]
 
 
 class ErrorJson(TypedDict):

@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from meshcron.cli.files import apply
+from meshcron.cli.root import root
 from meshcron.domain.model import Job
 from meshcron.service.schema.job_files import DERIVED
 from meshcron.service.schema.views import definition
@@ -48,7 +52,7 @@ def test_export_and_apply_copy_every_job_field_to_an_empty_cluster(agent: RealAg
     monitor = {"name": "router", "schedule": "@daily", "executor": "monitor", "grace": "5m"}
     alone = {"name": "snapshot", "schedule": "@yearly; 0 3 1 7 *", "command": "true", "standalone": True}
     inside = {"name": "dump", "schedule": "@yearly", "command": "true", "container": "db", "pipe_to": "gzip"}
-    inside["tags"] = {"meshcron.host": "nas"}
+    inside |= {"tags": {"meshcron.host": "nas"}, "retry_on": "other"}
     for summary in ("5 created\n", "5 unchanged\n"):
         assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor, alone, inside])).endswith(
             summary
@@ -109,3 +113,21 @@ def test_apply_stores_an_expired_one_time_job_with_a_warning(agent, tmp_path):
     done = meshcron("apply", "-f", tmp_path / "jobs.yaml", "--data-dir", agent.directory)
     assert (done.returncode, agent.jobs(), agent.executions("once")) == (0, ["once"], [])
     assert "the time of once has passed" in done.stderr
+
+
+@pytest.mark.parametrize("requests_before", [0, 1])
+def test_apply_says_which_jobs_it_has_stored_before_a_pause(agent, tmp_path, monkeypatch, requests_before) -> None:
+    file, write, requests = tmp_path / "jobs.json", apply._write, count()
+    file.write_text(json.dumps(many_jobs(5)))
+
+    def pause_and_write(client, body):
+        if next(requests) == requests_before:
+            agent.call("POST", "/v1/pause")
+        write(client, body)
+
+    monkeypatch.setattr(apply, "SENT_JOBS_MAX", 2)
+    monkeypatch.setattr(apply, "_write", pause_and_write)
+    result = CliRunner().invoke(root, ["--data-dir", str(agent.directory), "apply", str(file)])
+    made = "meshcron resume. 2 of 5 changes were made: j0000, j0001. Repeat the command to make the rest\n"
+    assert result.stderr.endswith(made if requests_before else "meshcron resume; no job was changed\n")
+    assert len(agent.call("GET", "/v1/export")) == 2 * requests_before

@@ -1,10 +1,10 @@
-"""A request that stores several jobs loses the leader. `no_leader` promises that nothing was changed."""
+"""A request that stores several jobs fails midway. Most errors promise that nothing was changed."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshcron.errors import NoLeader, NotLeader
+from meshcron.errors import Conflict, NoLeader, NotLeader, PreconditionFailed, SchedulesPaused
 
 PARENT = {"name": "backup", "schedule": "@daily", "command": "x"}
 CHILD = {"name": "check", "command": "y", "parent_jobs": ["backup"]}
@@ -45,3 +45,20 @@ def test_the_outcome_is_unknown_if_a_concurrent_write_succeeds_after_the_refusal
     refuse_writes(cluster, monkeypatch, (0,), NoLeader("no leader"))
     response = admin("POST", *REQUESTS["apply of unrelated jobs"])
     assert (list(cluster.views), response.error["code"]) == (["report"], "outcome_unknown")
+
+
+@pytest.mark.parametrize(
+    "error", [SchedulesPaused("paused"), PreconditionFailed("edited"), Conflict("name", "used")], ids=repr
+)
+@pytest.mark.parametrize("name", REQUESTS)
+def test_an_error_after_the_first_stored_job_names_that_job(admin, cluster, monkeypatch, name, error):
+    assert admin("POST", "/v1/apply", {"jobs": [PARENT | {"name": "old"}], "source": "files"}).status == 200
+    refuse_writes(cluster, monkeypatch, (0, 1), error)
+    assert admin("POST", *REQUESTS[name]).error["code"] == error.code
+    assert list(cluster.views) == ["old"]
+    monkeypatch.undo()
+    refuse_writes(cluster, monkeypatch, (1,), error)
+    response = admin("POST", *REQUESTS[name])
+    [stored] = cluster.views.keys() - {"old"}
+    assert (response.status, response.error["code"], response.error["changed"]) == (409, "partly_applied", [stored])
+    assert response.error["message"].endswith(f", but this request has already changed {stored}")
