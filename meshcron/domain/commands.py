@@ -67,6 +67,13 @@ class StopRun(Struct, frozen=True, tag="stop_run"):
     actor: str = ""
 
 
+class StopJob(Struct, frozen=True, tag="stop_job"):
+    """Stop all runs of a job together, so that no waiting run starts in place of a killed one."""
+
+    name: str
+    actor: str = ""
+
+
 class SetPingUrl(Struct, frozen=True, tag="set_ping_url"):
     """Give a monitor a new ping URL. The command carries only the hash of the URL's secret."""
 
@@ -216,6 +223,7 @@ Command = (
     | RenameJob
     | RunJob
     | StopRun
+    | StopJob
     | SetPingUrl
     | RecordPing
     | RecordProblems
@@ -290,7 +298,7 @@ class WakeResponse(Struct, frozen=True):
 
 
 class StopResponse(Struct, frozen=True):
-    """The response to StopRun: the ids of the executions that had not finished."""
+    """The response to StopRun and StopJob: the ids of the executions that had not finished."""
 
     run_id: str
     public_ids: tuple[str, ...]

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import pytest
 
-from meshcron.domain.commands import DeleteJob, PutJob, RunJob, StopRun
+from meshcron.domain.commands import DeleteJob, PutJob, RunJob, StopJob, StopRun
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.errors import NoLeader
@@ -180,6 +180,18 @@ def test_the_run_page_shows_live_output_and_can_kill_the_run(admin: Browser, clu
     admin.send(f"/ui/runs/{run.run_id}", do="kill")
     assert isinstance(cluster.commands[-1][0], StopRun)
     assert "Killed " in words(page(admin, f"/ui/runs/{run.run_id}"))
+
+
+def test_the_run_page_offers_to_kill_all_runs_together(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.add_job("a")
+    waiting = cluster.add_execution("a", Status.ARMED, run_id=f"{cluster.views['a'].uid}-0-1")
+    url = f"/ui/runs/{waiting.run_id}"
+    question = words(admin.send(url, do="ask-kill").body.decode())
+    assert ("Cancel this run of a?" in question, "SIGTERM" in question, "Kill all" in question) == (True, False, False)
+    cluster.add_execution("a", Status.RUNNING)
+    assert 'name="all" value="1">Kill all 2 runs<' in admin.send(url, do="ask-kill").body.decode()
+    admin.send(url, do="kill", all="1")
+    assert [type(command) for command, _ in cluster.commands[-1:]] == [StopJob]
 
 
 def test_the_run_page_refreshes_until_the_result_is_on_disk(admin: Browser, cluster: FakeCluster, monkeypatch) -> None:
