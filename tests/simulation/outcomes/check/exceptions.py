@@ -137,24 +137,10 @@ EXCEPTIONS = {
         "Unless `concurrency` is `allow`, a retry waits until the job runs on no other machine, and a queued run can "
         "start before it.",
     ),
-    "chosen before the check": Citation(
-        "known-limits.md",
-        "A job has a count above 1, and `--only-if` fails on a chosen machine | "
-        "The run waits for that machine, and chooses no other",
-    ),
-    "retry waits for a check": Citation(
-        "known-limits.md",
-        "`--retry-on other` moves a retry to a machine whose check fails | "
-        "The retry waits there, even if another machine would pass",
-    ),
     "queued child": Citation("jobs.md", "| `queue` | waits, a scheduled run until its `start_deadline`."),
     "one machine is woken": Citation("sleeping-machines.md", "A job for one of several machines wakes one"),
     "catching up replaces nothing": Citation(
         "job-rules.md", "With `replace`, a run that catches up waits for the previous one instead of killing it"
-    ),
-    "replacement repeats its check": Citation(
-        "known-limits.md",
-        "A run replaces another, and its check has failed on another machine | It can start a minute after the kill",
     ),
     "conditions in a blackout": Citation(
         "job-rules.md",

@@ -161,10 +161,7 @@ class Waits:
             return [*padded(fleet.outages(machine, *STOPPED), RECOVERY), *job.possible_on(machine, pauses)]
         spans = [span for one in (machine, *job.needs) for span in fleet.unreachable(one)]
         spans += pauses * (task.kind != "manual" or duty.kind != "start")
-        checked = duty.machines if duty.previous else [machine]  # "retry waits for a check"
-        spans += padded((span for one in checked for span in fleet.outages(one, "unready")), MINUTE) * job.has(
-            "only_if"
-        )
+        spans += padded(fleet.outages(machine, "unready"), MINUTE) * job.has("only_if")
         if job.has("container"):
             spans += padded(fleet.outages(machine, "without the container"), MINUTE)
         if job.has("container"):  # a fault can hide the container until the next inquiry
@@ -217,13 +214,8 @@ class Waits:
 
     def _before_replacing(self, duty: Duty, previous: Task) -> list[Span]:
         """Return when a duty can have waited although its job has `concurrency: replace`."""
-        job = duty.task.job
-        if not job.has_conditions:  # "catching up replaces nothing"
-            is_late = any(touches_any(duty.due, self.fleet.silences(one)) for one in duty.machines)
-            return self._busy[previous] * is_late
-        failed = [one for one in job.checks if one.result == "failed" and one.run in duty.task.runs]
-        checks = [Span(one.at, one.ended + MINUTE) for one in failed]  # "replacement repeats its check"
-        return [one for one in checks if touches_any(Span(one.start, one.start), self._busy[previous])]
+        is_late = any(touches_any(duty.due, self.fleet.silences(one)) for one in duty.machines)
+        return self._busy[previous] * (is_late and not duty.task.job.has_conditions)  # "catching up replaces nothing"
 
     def _other_legs(self, duty: Duty) -> list[Span]:
         attempts = [one for leg in duty.task.legs if leg is not duty.leg for one in leg.attempts]
