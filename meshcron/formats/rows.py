@@ -105,8 +105,9 @@ class PendingRow(Struct, frozen=True, array_like=True):
     key: str
     uid: int
     kind: Literal[
-        "retry", "child", "queued", "replace", "reboot", "lock", "join", "late", "away", "turn", "check", "progress"
-    ]
+        "retry", "child", "queued", "replace", "reboot", "lock", "join", "late", "away", "turn", "check", "progress",
+        "excused",
+    ]  # fmt: skip
     run_id: str
     attempt: int
     trigger: str

@@ -236,31 +236,21 @@ def test_a_run_that_sleeps_for_a_weekend_within_its_age_limit_starts_its_child_a
     assert (results(site, uid), results(site, child), events(site)) == ([(Status.SUCCESS, "")],) * 2 + ([],)
 
 
-@pytest.mark.parametrize(
-    ("options", "is_ended"),
-    [
-        ({"concurrency": "allow"}, False),
-        ({"concurrency": "allow", "lock": "repo"}, True),
-        ({"concurrency": "forbid"}, True),
-        ({"concurrency": "queue"}, True),
-        ({"concurrency": "allow", "on_lost": "rerun"}, True),
-    ],
-)
+@pytest.mark.parametrize("is_lock_taken", [False, True])
 @pytest.mark.parametrize("new_leader", [False, True])
-def test_a_lost_run_is_killed_when_its_machine_wakes_if_the_job_must_not_overlap(options, is_ended, new_leader):
-    """A machine sleeps for so long that its run is recorded as `lost`, and another run may start. When the machine
-    wakes, the old process is killed if the job must not run twice at once. Otherwise it finishes normally."""
+def test_a_lost_run_is_killed_when_its_machine_wakes_if_another_run_has_had_its_lock(is_lock_taken, new_leader):
     site = home(voters=3 if new_leader else 1)
-    # A lock, `on_lost: rerun` and a `concurrency` that forbids overlap each cause the kill.
-    uid = start(site, **options)
+    uid = start(site, lock="repo")
     sleep(site, SLEEP_MAX + 5)
+    if is_lock_taken:
+        put(site.world, "prune", "@manually", lock="repo", tags=SERVER)
+        site.do(commands.RunJob("prune"))
     if new_leader:
         led(site.world).crash()
         site.run(5)
     wake(site)
-    [first] = [one for one in site.records(uid) if one.attempt == 1]
-    ended, late = (Status.LOST, f"{SLEPT_TOO_LONG}; {ENDED_ON_RETURN}"), (Status.SUCCESS, f"was lost: {SLEPT_TOO_LONG}")
-    assert ((first.status, first.reason), site.worker.processes) == (ended if is_ended else late, {})
+    expected = (Status.LOST, f"{SLEPT_TOO_LONG}; {ENDED_ON_RETURN}") if is_lock_taken else (Status.SUCCESS, "")
+    assert (results(site, uid), site.worker.processes) == ([expected], {})
 
 
 # The timeout

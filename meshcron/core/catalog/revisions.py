@@ -31,3 +31,11 @@ def revise(context: EntryContext, state: JobState, job: Job) -> None:
     context.applied.touched.add(state.uid)
     if job.standalone:
         context.applied.redefined.add(state.uid)
+
+
+def drop_unused_revision(context: EntryContext, state: JobState, revision: int) -> None:
+    """Delete an earlier revision of a job, unless an open execution still needs it."""
+    key = state.uid, revision
+    if revision != state.revision and key in context.state.revisions and key not in context.state.open_of:
+        del context.state.revisions[key]
+        context.rows.append(Drop("jobs", (key,)))
