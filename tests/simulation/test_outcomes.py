@@ -333,10 +333,9 @@ def test_the_check_notices_an_omitted_child_of_a_late_success(steps):
     assert broken_rules(with_process(record, child)) == {("dropped", "child")}
 
 
-@pytest.mark.parametrize("name", ["rerun-is-given-up-before-a-late-success", "rerun-is-given-up-after-a-late-success"])
-def test_an_omitted_child_is_excused_only_by_the_alert_of_the_rerun_that_was_given_up(name):
+@pytest.mark.parametrize("name", ["rerun-is-given-up-before-a-late-success", "rerun-waits-at-a-late-success"])
+def test_a_late_success_starts_the_child_although_its_rerun_waits_or_was_given_up(name):
     record = play(stored(name))
     assert broken_rules(record) == set()
-    lost_run = processes(record, "a")[0].run
-    others = [one for one in record.notifications if one.run != lost_run]
-    assert {job for _, job in broken_rules(replace(record, notifications=others))} == {"child"}
+    child = processes(record, "child")[0]
+    assert {job for _, job in broken_rules(with_process(record, child))} == {"child"}

@@ -27,6 +27,8 @@ class Attempt:
     """When the cluster can have given it up, because its machine was silent."""
     is_given_up: bool
     """Whether that is certain."""
+    returned: float = inf
+    """From when it can be running again, because its machine has reported the process of the lost attempt."""
 
     @property
     def machine(self) -> str:
@@ -141,4 +143,5 @@ def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
         and surrounded(Span(min(span.end, loss.start), loss.end), fleet.away(machine))
     )
     is_given_up = is_given_up and not surrounded(moment(span.start), fleet.away(machine))
-    return Attempt(process, result, reported, loss, is_given_up)
+    returns = [one.end for one in fleet.away(machine) if loss and loss.start <= one.end <= process.ended]
+    return Attempt(process, result, reported, loss, is_given_up, min(returns, default=inf))

@@ -18,6 +18,7 @@ def check_overlaps(waits: Waits, verdict: Verdict) -> None:
         if is_beside and task is not other and (why := _exclusion(waits, task, attempt, other, earlier)):
             if _is_abandoned(waits, other, earlier, attempt.process.at):
                 verdict.allow("lost run overlaps")
+                _check_displaced(waits, task, attempt, other, earlier, verdict)
             else:
                 verdict.violate("overlap", task.job.name, task.time, why)
     for task, attempt in attempts:
@@ -53,9 +54,27 @@ def _was_away(waits: Waits, attempt: Attempt, until: float) -> bool:
 
 
 def _is_abandoned(waits: Waits, task: Task, attempt: Attempt, at: float) -> bool:
-    """Whether the cluster can have given an attempt up: it was lost, or was killed while its machine was away."""
+    """Whether the cluster can have given an attempt up: it was lost and its machine has yet to report the process, or
+    it was killed while its machine was away."""
     is_killed = task.job.concurrency == "replace" or any(one.target in task.runs for one in task.job.requests("kill"))
-    return bool(attempt.loss and attempt.loss.start <= at) or (is_killed and _was_away(waits, attempt, at))
+    is_lost = attempt.loss is not None and attempt.loss.start <= at
+    is_unreported = touches_any(Span(at - SLACK, at), waits.fleet.silences(attempt.machine)) or _is_deleted(task, at)
+    return (is_lost and is_unreported) or (is_killed and _was_away(waits, attempt, at))
+
+
+def _is_deleted(task: Task, at: float) -> bool:
+    return touches_any(Span(task.due.start, at), task.job.deleted)
+
+
+def _check_displaced(waits: Waits, task: Task, attempt: Attempt, other: Task, lost: Attempt, verdict: Verdict) -> None:
+    """The process of a lost attempt ends when its machine returns, if it has lost its lock or overlaps a later run."""
+    limit = waits.fleet.reported(lost.machine, attempt.process.at) + 2 * SLACK
+    has_lost_lock = task.job.has("lock") and other.job.has("lock")
+    overlaps = other.job is task.job and attempt.process.ended > limit and attempt.loss is None
+    is_heard = not touches_any(moment(limit), waits.fleet.unreachable(lost.machine))
+    is_known = is_heard and not _is_deleted(other, limit) and not other.job.is_standalone
+    if (has_lost_lock or overlaps) and is_known and lost.process.ended > limit:
+        verdict.violate("overlap", other.job.name, other.time, "its lost process continues")
 
 
 def _check_rollout(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict) -> None:

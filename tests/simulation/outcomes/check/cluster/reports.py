@@ -46,6 +46,8 @@ class JobReport:
             return True
         if problem.machine and not job.matches(problem.machine, span):
             return True
+        if any(one.returned <= at for one in problem.task.attempts):  # it was lost, and is running again
+            return True
         tasks = (one for one in self.tasks if one.due.end + SLACK >= problem.task.due.start)
         others = [one for task in tasks for one in task.attempts if one.loss or task is not problem.task]
         later = [one.process for one in others if one.reported >= span.start - SLACK]

@@ -92,27 +92,14 @@ class Result:
         span = Span(task.due.start, end_of(task.legs).end)
         stops = [*job.deleted, *(moment(one.at) for one in job.requests("kill"))]
         stops += [*job.disabled, *job.possibly_paused] * job.is_monitor
-        stops += job.disabled * any(one.loss is not None for one in task.attempts)  # "disabled while lost"
         is_open = any(leg.may_continue and not leg.has_succeeded for leg in task.legs)
         has_two_results = any(one.loss and one.result != "lost" for leg in task.legs for one in leg.attempts[:-1])
         return not (touches_any(span, stops) or is_open or has_two_results or self._is_stale(span.end))
 
     def _has_second_result(self, leg: Leg) -> bool:
-        """Whether a lost leg can have timed out in a reboot, or can have a rerun that waits for another machine.
-
-        A rerun that waits for a condition is a second result only if it was given up ("rerun waits for a condition").
-        """
+        """Whether a lost leg can have timed out in a reboot, or can have a rerun that waits for another machine."""
         has_choice = self.task.count and len(self.task.candidates(self._fleet, Span(-inf, inf))) > 1
-        is_given_up = self._job.has_conditions and self._has_failed_with_an_alert()
-        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and (has_choice or is_given_up))
-
-    def _has_failed_with_an_alert(self) -> bool:
-        """A lost run causes no alert while its rerun waits. So an alert shows that the rerun was given up.
-
-        A recovery of the same run shows that its late success has counted after all.
-        """
-        events = [one.event for one in self._job.notices if one.run in self.task.runs and one.status != "overdue"]
-        return bool(events) and events[-1] in ("failure", "missed")
+        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and has_choice)
 
     def _is_stale(self, reported: float) -> bool:
         task = self.task
