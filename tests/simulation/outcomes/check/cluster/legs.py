@@ -65,8 +65,13 @@ class Leg:
     def failures(self, until: Attempt) -> int:
         return sum(one.result == "failed" for one in self.attempts[: self.attempts.index(until) + 1])
 
+    def known_failures(self, until: Attempt) -> int:
+        """An attempt that was repeated because it was lost uses up no retry, even if it turns out to have failed."""
+        earlier = self.attempts[: self.attempts.index(until)]
+        return self.failures(until) - sum(one.result == "failed" and self.may_rerun(one) for one in earlier)
+
     def may_retry(self, attempt: Attempt) -> bool:
-        return attempt.result == "failed" and self.failures(attempt) <= self.job.options.get("retries", 0)
+        return attempt.result == "failed" and self.known_failures(attempt) <= self.job.options.get("retries", 0)
 
     def may_rerun(self, attempt: Attempt) -> bool:
         return attempt.may_be_lost and self.job.has("on_lost")
