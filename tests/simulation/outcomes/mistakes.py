@@ -44,9 +44,7 @@ MISTAKES = {
         "leader/scheduling/monitors.py", "elif tick <= overdue_us:", "elif tick <= wall_us:"
     ),
     "an edit moves the cursor back": Mistake("leader/proposals.py", "max(wall_us, old.cursor_wall_us)", "wall_us"),
-    "the last retry is dropped": Mistake(
-        "catalog/outcomes.py", "final.attempt <= job.retries", "final.attempt < job.retries"
-    ),
+    "the last retry is dropped": Mistake("catalog/outcomes.py", "failures <= job.retries", "failures < job.retries"),
     "every lost run is repeated": Mistake("catalog/outcomes.py", ' and job.on_lost == "rerun"', ""),
     "a late success leaves its rerun": Mistake(
         "catalog/outcomes.py", "rerun is not None and (final.status is Status.SUCCESS or", "rerun is not None and ("

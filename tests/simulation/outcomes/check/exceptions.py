@@ -90,11 +90,6 @@ EXCEPTIONS = {
     "ping after an outage": Citation(
         "monitors.md", "They count as missing unless the sender retries, or the next ping arrives within"
     ),
-    "disabled while lost": Citation(
-        "known-limits.md",
-        "You disable a job while its run is `lost` | "
-        "The run stays `lost` when its result arrives, unless the job is standalone",
-    ),
     "missed run with an age": Citation(
         "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
     ),
@@ -115,10 +110,6 @@ EXCEPTIONS = {
         "Of the results that have waited for over 10 seconds, only the newest causes a retry and starts child jobs.",
     ),
     "manual run of a disabled job": Citation("jobs.md", "A manual run of a disabled job is not retried."),
-    "retry used up": Citation(
-        "known-limits.md",
-        "An attempt is lost, or its machine fails just before the start | It uses up one of the `retries`",
-    ),
     "outage ends in a blackout": Citation(
         "schedules.md",
         "A tick that was due during an outage is missed if the cluster returns during a blackout or on such a day.",
@@ -158,11 +149,6 @@ EXCEPTIONS = {
     ),
     # A job runs again, or beside a run that excludes it.
     "children start again": Citation("job-rules.md", "These children start again when the machine has caught up."),
-    "rerun waits for a condition": Citation(
-        "known-limits.md",
-        "A lost run reports a success after its rerun has begun to wait for a condition | "
-        "The rerun is not cancelled. If it is given up, the run fails, with an alert",
-    ),
     "reboot beside a sleeping run": Citation(
         "job-rules.md", "A run that is asleep and a `@reboot` job with `--overdue-after never` do not count"
     ),

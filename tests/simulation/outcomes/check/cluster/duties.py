@@ -26,7 +26,7 @@ class Duty:
     leg: Leg | None = None
     previous: Attempt | None = None
     is_optional: bool = False
-    """True if its machine was possibly left out of a run with a count."""
+    """True if its machine was possibly left out of a run with a count, or its retries were possibly used up."""
     free: float = 0
     """The first moment at which nothing was possibly in its way. `waits.py` sets this and the following."""
     limit: float = 0
@@ -99,8 +99,8 @@ def _repetitions(task: Task, leg: Leg, fleet: Fleet) -> Iterator[Duty]:
         if not (is_retry or leg.may_rerun(attempt)):
             continue
         delay = job.retry_delay(leg.failures(attempt) + (not is_retry))
-        is_certain = is_retry and not attempt.loss
-        due = Span(attempt.end.start + delay * is_certain, max(attempt.end.end, attempt.reported * is_retry) + delay)
+        least_delay = job.retry_delay(leg.known_failures(attempt)) if is_retry and not attempt.loss else 0
+        due = Span(attempt.end.start + least_delay, max(attempt.end.end, attempt.reported * is_retry) + delay)
         may_move = task.count and (not is_retry or job.has("retry_on", "container"))
         busy = {other.last.machine for other in task.legs if other is not leg}
         others = [
@@ -109,4 +109,6 @@ def _repetitions(task: Task, leg: Leg, fleet: Fleet) -> Iterator[Duty]:
             if may_move and one not in busy and job.matches(one, Span(task.due.start, due.end + DETECTION))
         ]
         machines = list(dict.fromkeys([following.machine if following else attempt.machine, *others]))
-        yield Duty(task, "retry" if is_retry else "rerun", machines, due, following and following.process, leg, attempt)
+        kind, process = "retry" if is_retry else "rerun", following and following.process
+        is_optional = is_retry and leg.failures(attempt) > job.options["retries"]
+        yield Duty(task, kind, machines, due, process, leg, attempt, is_optional)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tests.simulation.outcomes.check.cluster.duties import Duty
-from tests.simulation.outcomes.check.cluster.legs import number_of
 from tests.simulation.outcomes.check.cluster.results import STALE
 from tests.simulation.outcomes.check.cluster.spans import MINUTE, surrounded
 from tests.simulation.outcomes.check.cluster.tasks import Task
@@ -240,11 +239,12 @@ def _is_rollout_stopped(waits: Waits, duty: Duty) -> bool:
 
 
 def _has_late_result(waits: Waits, duty: Duty) -> bool:
-    """A lost attempt has succeeded, or has reported its result before the cluster gave it up or could repeat it."""
+    """A lost attempt has succeeded, or has reported its process or its result before the cluster could repeat it."""
     previous = duty.previous
     if duty.kind != "rerun" or previous.result == "lost":
         return False
-    return not previous.is_given_up or duty.free + SLACK + MINUTE >= previous.reported or len(duty.machines) == 1
+    reported = min(previous.reported, previous.returned)
+    return not previous.is_given_up or duty.free + SLACK + MINUTE >= reported or len(duty.machines) == 1
 
 
 # Exceptions that need an alert
@@ -298,13 +298,6 @@ def _is_not_retried(waits: Waits, duty: Duty) -> bool:
     return duty.previous is not None and touches_any(duty.previous.end, duty.task.job.disabled)
 
 
-def _is_used_up(waits: Waits, duty: Duty) -> bool:
-    if duty.kind != "retry" or number_of(duty.previous.process) <= duty.task.job.options["retries"]:
-        return False
-    earlier = [one for one in waits.duties[duty.task] if one.leg is duty.leg and one is not duty]
-    return any(one.kind == "rerun" or waits.stranded[one] for one in earlier)
-
-
 def _waits_into_a_blackout(waits: Waits, duty: Duty) -> bool:
     return _is_start_of(duty, "scheduled", "child") and touches_any(duty.wait, duty.task.job.excluded)
 
@@ -349,7 +342,6 @@ REPORTED: Excuses = {
     "retry or manual run not caught up": _is_offline,
     "stale standalone result": _is_stale,
     "manual run of a disabled job": _is_not_retried,
-    "retry used up": _is_used_up,
     "outage ends in a blackout": _waits_into_a_blackout,
     "only run skipped": _is_only_run_skipped,
 }

@@ -50,7 +50,6 @@ class Starts:
             for attempt, following in pairwise(leg.attempts):
                 ordered = self._fleet.reported(following.machine, attempt.reported)
                 is_done = attempt.result == "success" and ordered + SLACK < following.process.at
-                is_done &= not task.job.has_conditions  # "rerun waits for a condition"
                 if is_done or not (leg.may_retry(attempt) or leg.may_rerun(attempt)):
                     self._violate("twice", task, f"again after {attempt.machine}")
 

@@ -129,6 +129,7 @@ class Waits:
             for leg in task.legs
             for one in leg.attempts
         ]
+        spans += [Span(one.returned, one.reported) for one in task.attempts if one.returned < inf]
         for duty in self.duties[task]:
             spans += [Span(max(duty.due.start, span.start), span.end) for _, span in self.stranded[duty]]
             if duty.previous:
