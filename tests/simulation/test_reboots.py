@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import HOST_TAG
-from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED
+from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED, NO_MATCH
 from tests.simulation.condition_scenes import alerts, cluster, finish, records, start
 from tests.simulation.scenes import at_end, changed, follower, formed_cluster, led, put, run_now, runs_of
 

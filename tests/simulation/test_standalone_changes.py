@@ -8,11 +8,10 @@ import msgspec
 import pytest
 
 from meshcron.core import events
-from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Job, Resource, Status, StoredSecret
-from meshcron.domain.reasons import ALREADY_RUN
+from meshcron.domain.reasons import ALREADY_RUN, NO_MATCH
 from meshcron.domain.standalone import Counts
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem, Standing

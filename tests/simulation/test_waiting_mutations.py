@@ -76,7 +76,7 @@ def the_check_of_a_parent_passes_on_only_one_of_two_machines():
     world = with_promises(voters=1, workers=("nas",))
     world.conditions.passing = {led(world)}
     uid = put(world, "parent", "@manually", only_if="check", start_deadline_us=5 * SECOND_US)
-    put(world, "child", "@manually", parent_jobs=("parent",))
+    put(world, "child", "@manually", parent_jobs=("parent",), on_parent=True)
     run_now(world, "parent")
     finish(world, uid)
     world.run_for(3)
@@ -113,7 +113,7 @@ MUTATIONS = (
         "a run that waits has a record",
         WaitingStore,
         "store",
-        "self._context.rows.append(ExecutionRow(waiting_execution(self._state, run)))",
+        "self._context.rows.append(waiting_row(self._state, run))",
         "pass",
         a_paused_child_is_triggered_five_times,
         "^28: ",
@@ -152,7 +152,7 @@ MUTATIONS = (
         "if is_gap else final",
         "if False else final",
         the_check_of_a_parent_passes_on_only_one_of_two_machines,
-        "^32: ",
+        "^33: ",
     ),
     Mutation(
         "children start after the last machine",

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.leader.placement.intents import NO_MATCH, NO_MEMBER
+from meshcron.core.leader.placement.intents import NO_MEMBER
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import NotifyRule
-from meshcron.domain.reasons import reason_of
+from meshcron.domain.reasons import NO_MATCH, reason_of
 from meshcron.domain.results import UNINTENDED
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY

@@ -6,12 +6,11 @@ import pytest
 
 from meshcron.core.catalog.catalog import reason_label
 from meshcron.core.catalog.waiting.store import REPLACED
-from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.core.leader.placement.overlap import OVERLAP
 from meshcron.domain.commands import DeleteJob
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from meshcron.domain.reasons import DELAYED_BY_PAST
+from meshcron.domain.reasons import DELAYED_BY_PAST, NO_MATCH
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -53,6 +53,8 @@ class JobReport:
         later = [one.process for one in others if one.reported >= span.start - SLACK]
         later += [one for one in job.checks if job.has("otherwise") and one.at >= span.start]
         machine = problem.machine * self.is_per_machine
+        if not problem.task.legs and any(not one.machine and span.touches(moment(one.at)) for one in self.alerts):
+            machine = ""  # it was missed before it got its machines
         return any(one.ended <= at + 1 and machine in ("", one.machine) for one in later)
 
     def is_resolved(self, problem: Problem, at: float) -> bool:

@@ -39,7 +39,8 @@ class Waits:
             for duty in self.all_duties():
                 duty.blocks = [span for one in duty.machines for span in self._blocks(duty, one)]
                 duty.limit = self._limit_after_reboots(duty)
-                unlocked = fleet.decided(end_of_wait(duty.due.end, self.lock_holders(duty.task.job)))
+                holders = self._other_runs(duty) if duty.task.job.has("lock") and not duty.machines else []
+                unlocked = fleet.decided(end_of_wait(duty.due.end, holders))
                 duty.free = min((self._free(duty, one) for one in duty.machines), default=unlocked)
             if before == [one.free for one in self.all_duties()]:
                 break
@@ -209,8 +210,8 @@ class Waits:
                 ]
         if job.has("max_parallel", "reboots") or is_lone_retry:  # "rollout's turn"
             spans += self._other_legs(duty)
-        if job.has("reboots"):
-            spans += [span for one in self.tasks if one.job is not job for span in self._busy[one]]
+        if job.has("reboots"):  # a voter also waits for the reboots of other runs of its own job
+            spans += [span for one in self.tasks if one is not task for span in self._busy[one]]
         return spans
 
     def _before_replacing(self, duty: Duty, previous: Task) -> list[Span]:

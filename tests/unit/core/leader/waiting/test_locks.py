@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX
-from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.reasons import NO_MATCH
 from meshcron.errors import Conflict
 from tests.unit.core.lab import Lab
 
