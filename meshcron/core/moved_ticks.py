@@ -9,11 +9,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
 from meshcron.core.due_ticks import DueTicks, next_new_tick, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Job
-from meshcron.domain.run_variables import whole_second_us
+from meshcron.domain.run_variables import logical_us, whole_second_us
 
 Position = tuple[int, int]
 """A job's cursor and its next tick."""
@@ -43,10 +44,11 @@ def _plain_us(job: Job, anchor_us: int, tick: int) -> int:
 # Edits
 
 
-def position_with_jitter(old: JobState, job: Job, position: Position, wall_us: int) -> Position:
+def position_with_jitter(old: JobState, job: Job, position: Position, wall_us: int, state: State) -> Position:
     """Correct the position of an edited job, so that its latest scheduled time runs once whatever its new delay."""
     cursor_us, tick = position
-    if job.jitter and tick and _is_decided(old, _plain_us(job, old.created_wall_us, tick), cursor_us):
+    plain_us = _plain_us(job, old.created_wall_us, tick) if job.jitter and tick else 0
+    if plain_us and (_is_decided(old, plain_us, cursor_us) or _has_run(state, old, plain_us, cursor_us)):
         return cursor_us, next_new_tick(job_schedule(job, old.created_wall_us), job, tick, old.decided, wall_us)
     return _with_delayed_run(old, job, position)
 
@@ -58,6 +60,12 @@ def _is_decided(old: JobState, plain_us: int, cursor_us: int) -> bool:
     if old.job.disabled:
         return (job_schedule(old.job, old.created_wall_us).next_after(plain_us - 1) or 0) <= cursor_us
     return old.next_wall_us <= cursor_us or _plain_us(old.job, old.created_wall_us, old.next_wall_us) != plain_us
+
+
+def _has_run(state: State, old: JobState, plain_us: int, cursor_us: int) -> bool:
+    """Whether one of a job's newest runs is for a time that has passed. A disabled job has no tick that shows it."""
+    times = [*map(logical_us, state.unfinished(old)), *(health.latest_wall_us for health in state.health.of(old.uid))]
+    return plain_us <= cursor_us and plain_us in times
 
 
 def _with_delayed_run(old: JobState, job: Job, position: Position) -> Position:

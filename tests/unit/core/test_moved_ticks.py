@@ -65,6 +65,17 @@ def test_jitter_that_is_added_after_a_run_does_not_repeat_it(standalone, at, the
 
 
 @by_leader_and_machine
+@pytest.mark.parametrize("has_ended", [True, False])
+def test_a_job_that_is_enabled_within_its_new_delay_does_not_repeat_its_run(standalone, has_ended):
+    lab = lab_with_job(standalone=standalone)
+    (go_to if has_ended else Lab.advance_to)(lab, 62)
+    for fields in ({"jitter": JITTER}, {"disabled": True}, {"disabled": False}):
+        edit(lab, **fields)
+    go_to(lab, 175)
+    assert runs(lab) == [(60, "08:01")]
+
+
+@by_leader_and_machine
 @pytest.mark.parametrize(
     "fields",
     [{}, {"catch_up": "skip"}, {"start_deadline_us": 5 * SECOND_US}, {"schedule": f"{CRON}; 0 12 * * *"}],
