@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from math import inf
 
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
@@ -145,15 +146,22 @@ def own_tasks(job: Job, fleet: Fleet, processes: list[Process], parents: list[Ta
         task.runs.add(one.run)
         yield task.add(fleet, [process for process in processes if process.run == one.run])
     scheduled = [one for one in processes if not is_child(one) and all(one.run != request.run for request in requests)]
-    for time in scheduled_times(job.options):
+    limits = Span(job.options.get("starts_at", -inf), job.options.get("expires_at", inf))
+    for time in scheduled_times(job.options | {"starts_at": limits.start - job.options.get("jitter", 0)}):
         due = Span(time, time + job.options.get("jitter", 0))
-        found = [one for one in scheduled if logical_time(one) == time]
-        if not job.is_standalone:
-            yield Task(job, time, "scheduled", due).add(fleet, found)
-            continue
-        if not any(job.matches(one, due) for one in fleet.names):  # it is missed if it has no machine
-            yield Task(job, time, "scheduled", due, is_required=not any(job.may_match(one, due) for one in fleet.names))
-        for machine in fleet.names:
-            own = [one for one in found if one.machine == machine]
-            if own or job.may_match(machine, due):
-                yield Task(job, time, "scheduled", due, [machine]).add(fleet, own)
+        for task in _scheduled_tasks(job, fleet, due, [one for one in scheduled if logical_time(one) == time]):
+            task.is_required &= limits.start <= due.start and due.end <= limits.end  # they apply to the delayed time
+            yield task
+
+
+def _scheduled_tasks(job: Job, fleet: Fleet, due: Span, processes: list[Process]) -> Iterator[Task]:
+    time = int(due.start)
+    if not job.is_standalone:
+        yield Task(job, time, "scheduled", due).add(fleet, processes)
+        return
+    if not any(job.matches(one, due) for one in fleet.names):  # it is missed if it has no machine
+        yield Task(job, time, "scheduled", due, is_required=not any(job.may_match(one, due) for one in fleet.names))
+    for machine in fleet.names:
+        own = [one for one in processes if one.machine == machine]
+        if own or job.may_match(machine, due):
+            yield Task(job, time, "scheduled", due, [machine]).add(fleet, own)
