@@ -182,7 +182,12 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def agents(self) -> list[str]:
-        """The machines that ran it, without duplicates. Offline machines count only while it has run nowhere."""
+        """The machines that ran it, without duplicates. Offline machines count only while it waits.
+
+        If it is `skipped` because it has left out some machines, it names those instead.
+        """
+        if self.status == "skipped" and self.started_us:
+            return list(dict.fromkeys(part.agent for part in self.last_attempts if part.agent))
         parts = [part for part in self.parts if part.agent and part.status != "skipped"]
         ran = [part for part in parts if not part.awaits_agent]
         return list(dict.fromkeys(part.agent for part in (parts if self.status == "waiting" else ran)))

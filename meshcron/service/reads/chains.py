@@ -103,7 +103,8 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
     if not ends:
         return ()
     filters = {"uid": child.uid, "since_wall_us": min(ends)}
-    if not child.job.has_several_parents:  # otherwise it may have waited for another parent
+    may_have_waited = any(execution.status is Status.SKIPPED for execution in run)  # for an offline machine
+    if not (may_have_waited or child.job.has_several_parents):
         filters["until_wall_us"] = max(ends)
     later = [
         execution
@@ -113,7 +114,7 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
     for candidate in _runs(service, _of_round(service, child, parent, run, later[::-1])):
         if any(execution.run_id == run[0].run_id for execution in _parent_run(service, child, candidate, parent)):
             return candidate
-        if candidate[0].scheduled_wall_us > max(ends) and not service.schedules.rounds(child.job):
+        if candidate[0].scheduled_wall_us > max(ends) and not (may_have_waited or service.schedules.rounds(child.job)):
             break
     return ()
 

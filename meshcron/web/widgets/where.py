@@ -39,6 +39,7 @@ def found(job: Job, members: Sequence[MemberView], *, has_leader: bool = True) -
         return "outside the cluster"
     if job.on_parent and job.parent_jobs:
         return f"on the machines where {job.parent_jobs[0]} ran"
+    noun = "machines" if all(member.status == ALIVE for member in members) else "online machines"
     members = available(members, with_offline=job.standalone or not has_leader)
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
@@ -50,7 +51,7 @@ def found(job: Job, members: Sequence[MemberView], *, has_leader: bool = True) -
         return f"on whichever of {names} has the container"
     if count and count < len(fit):
         return f"on {count_in_words(count)} of {names}"
-    return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"
+    return f"on all {alive} {noun}" if len(fit) == alive > 1 else f"on {names}"
 
 
 def _no_match(job: Job) -> str:

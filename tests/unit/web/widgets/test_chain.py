@@ -95,6 +95,14 @@ def test_the_dependency_graph_does_not_show_an_unrelated_run_in_place_of_a_prune
     assert boxes(admin, "/ui/runs/b2")["a"] == "a no run"
 
 
+def test_the_run_page_links_a_child_that_started_when_the_run_gave_up_on_a_machine(admin, cluster):
+    add_jobs(cluster, a="", b="a")
+    ran(cluster, "a1", 0, 10)
+    cluster.add_execution("a", Status.SKIPPED, run_id="a1", agent="agent2", started_wall_us=0, finished_wall_us=0)
+    ran(cluster, "b1", 110, 120, after="a1")
+    assert list(boxes(admin, "/ui/runs/a1")) == ["a1", "b1"]
+
+
 def test_a_truncated_dependency_graph_is_marked_as_incomplete(admin, cluster):
     add_jobs(cluster, a="", **{f"b{number}": "a" for number in range(JOBS_MAX)})
     assert len(boxes(admin, "/ui/jobs/b9")) == JOBS_MAX
