@@ -8,6 +8,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.reasons import OVERLAP, SUPERSEDED, WAITING_FOR_PREVIOUS
 from meshcron.errors import Conflict
+from meshcron.formats.messages import AnyHeartbeat
 from tests.simulation.condition_scenes import alerts, cluster, records
 from tests.simulation.scenes import ask, led, put, run_now, runs_of
 
@@ -145,6 +146,25 @@ def test_a_manual_or_child_run_waits_for_the_report_too(trigger, lasts_s, expect
     scene.web.start()
     scene.until(25)
     assert records(world, scene.uid) == [SUCCESS, expected]
+
+
+@pytest.mark.parametrize("concurrency", ["forbid", "queue"])
+def test_a_queued_manual_run_starts_on_a_machine_whose_report_precedes_its_heartbeat(concurrency):
+    scene = Scene(5, schedule="@manually", concurrency=concurrency)
+    world = scene.world
+    world.lasts_us = 5 * SECOND_US
+    run_now(world, "job")
+    scene.until(2)
+    scene.web.crash()
+    scene.until(12)
+    run_now(world, "job")
+    world.hold = lambda source, _target, message: source is scene.web and isinstance(message, AnyHeartbeat)
+    scene.web.start()
+    assert world.run_until(lambda: scene.records[0] == SUCCESS, 10)
+    world.run_for(0.2)
+    world.hold = None
+    world.run_for(10)
+    assert scene.records == [SUCCESS, SUCCESS]
 
 
 @pytest.mark.parametrize(

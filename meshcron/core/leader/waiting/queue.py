@@ -48,6 +48,8 @@ class WaitingRuns:
                 self._requeue(self._state.pending.get(row.uid, ()))
             elif self._state.waiting and isinstance(row, ExecutionRow):
                 self._obstacles.doubts.on_record(row.execution)
+                if isinstance(entry, entries.Results) and row.execution.finished_wall_us:
+                    self._obstacles.on_results(row.execution.node_id, entry.cluster_us)
         self._obstacles.order.on_entry_applied(rows)
         if isinstance(entry, entries.Pause | entries.ProtocolVersion):
             self._requeue(self._state.waiting)
@@ -64,7 +66,7 @@ class WaitingRuns:
         """A run whose check has passed goes first, before anything else can get in its way.
 
         So does a tick that was to be armed on a drained machine: it must move before the next tick replaces it.
-        And so does a run of a suspended job, which may hold a lock.
+        And so does a run of a suspended job, which may hold a lock, and a catch-up that a pause may withdraw.
         """
         for key in keys:
             if (run := self._state.waiting.get(key)) and not run.is_checking:
@@ -72,7 +74,10 @@ class WaitingRuns:
                 is_armed = (
                     run.reason == WAITING_TO_START and run.trigger == "schedule" and job and not job.job.has_conditions
                 )
-                is_urgent = run.passed_us or is_armed or run.uid in self._guard.faults
+                is_paused = self._state.paused or (job and job.job.paused_until > run.scheduled_wall_us)
+                is_urgent = (
+                    run.passed_us or is_armed or (is_paused and run.awaits_agent) or run.uid in self._guard.faults
+                )
                 self._reviews.add(key, 0 if is_urgent else self._obstacles.due_us(run))
 
     def next_cluster_us(self) -> int | None:
