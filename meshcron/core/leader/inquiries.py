@@ -72,8 +72,8 @@ class Inquiries:
 
     def stops(self, is_heard: Callable[[str], bool]) -> list[Execution]:
         """Return the questions and kills to send to the machines that are online."""
-        for execution_id in list(self._stops):
-            self._review(execution_id)
+        for lost in [lost for lost in self._stops.values() if is_heard(lost.node_id)]:
+            self._review(lost.id)
         return [lost for lost in self._stops.values() if is_heard(lost.node_id)]
 
     def _remove(self, execution_id: str) -> None:

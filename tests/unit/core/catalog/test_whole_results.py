@@ -7,6 +7,7 @@ import pytest
 from meshcron.core.catalog.waiting.store import too_late
 from meshcron.domain.constants import DAY_US
 from meshcron.formats import entries
+from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.formats.protocol import OLDEST, PROTOCOL
 from meshcron.service.timeline import run_of
 from tests.unit.core.book import Book
@@ -134,3 +135,21 @@ def test_an_ephemeral_job_that_has_missed_a_server_is_not_deleted():
     book.put(ephemeral=True, catch_up="skip")
     book.end(book.launch(1, down=(2,)).opened[0])
     assert book.state.named("job")
+
+
+def test_a_machine_that_needs_three_orders_does_not_hide_the_failure_of_another():
+    book = family(retries=1)
+    failing, unstarted = book.launch(1, targets=(1, 2)).opened
+    for _ in range(2):
+        book.end(unstarted, "skipped", reason=AGENT_WAS_AWAY)
+        [unstarted] = book.launch_pending(book.waiting[0].key, targets=(2,)).opened
+    book.end(unstarted)
+    book.end(failing, success=False)
+    book.launch_pending(book.waiting[0].key, targets=(), reason="agent down")
+    assert (triggered(book), result(book)) == ([RESCUE], "failed")
+
+
+def test_a_run_that_has_left_out_a_server_names_it():
+    book = family(catch_up="skip")
+    book.end(book.launch(1, down=(2,)).opened[0])
+    assert run_of((one for one in book.disk.executions() if one.uid == book.uid()), second(100)).agents == ["agent2"]
