@@ -239,11 +239,15 @@ class Faults:
         world.weather = msgspec.structs.replace(world.weather, loss=0.0)
         crash_chance, world.crash_chance = world.crash_chance, 0.0
         self._lose(host)
-        name = host.name
+        name, boot_start = host.name, original.boot_start
         host.copy_of(original)
         host.start()
-        assert world.run_until(lambda: not host.is_up, REFUSED_S), f"two run as {host.name}\n{world.describe()}"
-        assert original.is_up, f"the original {original.name} ends instead of its copy"
+        has_ended = world.run_until(lambda: not host.is_up or original.boot_start != boot_start, REFUSED_S)
+        assert has_ended, f"two run as {host.name}\n{world.describe()}"
+        if host.is_up:  # a job has rebooted the original, so nobody hears it
+            host.crash()
+        else:
+            assert original.is_up, f"the original {original.name} ends instead of its copy"
         host.name = name
         host.wipe()
         world.rolled_back, world.crash_chance = may_go_back, crash_chance

@@ -161,6 +161,8 @@ def is_refused(one: str, other: str) -> bool:
     pair = {one, other}
     if "standalone" in pair and pair & NEEDS_THE_CLUSTER:
         return True
+    if "retry_on" in pair and pair & {"only_if", "otherwise"}:
+        return True
     if "container" in pair and pair & {"on_parent", "reboots", "retry_on", "standalone"}:
         return True
     is_monitor = bool(pair & {"executor", "grace"})

@@ -10,6 +10,7 @@ from meshcron.domain.reasons import OVERLAP, SUPERSEDED, WAITING_FOR_PREVIOUS
 from meshcron.errors import Conflict
 from meshcron.formats.messages import AnyHeartbeat
 from tests.simulation.condition_scenes import alerts, cluster, records
+from tests.simulation.invariants import check_recorded
 from tests.simulation.scenes import ask, led, put, run_now, runs_of
 
 SUCCESS, SKIPPED, WAITS = ("success", ""), ("skipped", OVERLAP), ("armed", WAITING_FOR_PREVIOUS)
@@ -146,6 +147,16 @@ def test_a_manual_or_child_run_waits_for_the_report_too(trigger, lasts_s, expect
     scene.web.start()
     scene.until(25)
     assert records(world, scene.uid) == [SUCCESS, expected]
+
+
+def test_a_pause_just_before_a_time_withdraws_it_from_an_offline_machine_too():
+    scene = Scene(2, concurrency="allow")
+    scene.web.crash()
+    scene.until(18.5)
+    ask(scene.world, commands.SetPaused(True))
+    scene.until(45)
+    assert scene.records[1:] == [("skipped", "paused")] * 2
+    check_recorded(scene.leader.disk)
 
 
 @pytest.mark.parametrize("concurrency", ["forbid", "queue"])

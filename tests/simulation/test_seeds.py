@@ -71,13 +71,19 @@ def simulate_seed(seed: int) -> World:
     world.ask("unpause", commands.SetPaused(False))
     world.run_for(30)
     world.settled_us = world.now().wall_us - 15 * SECOND_US
-    catch_ups = (run for run in world.agent.state.waiting.values() if run.trigger == "catch_up")
-    world.in_line = {run.subject_id for run in catch_ups if run.reason in (WAITING_FOR_EARLIER, WAITING_FOR_PREVIOUS)}
+    state = world.agent.state
+    late = (run for run in state.waiting.values() if run.trigger == "catch_up" or _follows_catch_ups(state, run))
+    world.in_line = {state.record_id(run) for run in late if run.reason in (WAITING_FOR_EARLIER, WAITING_FOR_PREVIOUS)}
     world.ask("pause", commands.SetPaused(True))
     world.run_for(15)
     while world.disk_free_us > world.boot_us:  # the leader records paused ticks now and then
         world.run_for(0.1)
     return world
+
+
+def _follows_catch_ups(state, run) -> bool:
+    """Whether a tick is queued behind the missed times of its job, which all run first."""
+    return run.is_queued and any(other.trigger == "catch_up" for other in state.waiting_for(run.uid))
 
 
 def check(world: World) -> None:

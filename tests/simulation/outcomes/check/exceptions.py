@@ -87,9 +87,7 @@ EXCEPTIONS = {
     "late result of a lost run": Citation(
         "how-it-works.md", "`lost` means that the result is unknown, so it is the only result that can change."
     ),
-    "ping after an outage": Citation(
-        "monitors.md", "They count as missing unless the sender retries, or the next ping arrives within"
-    ),
+    "ping after an outage": Citation("monitors.md", "While the cluster has no leader, pings are rejected."),
     "missed run with an age": Citation(
         "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
     ),

@@ -94,6 +94,7 @@ class Children:
             known = max((one.due.end for one in triggers), default=result.latest_end())
             latest = run[0].at if run else min(known, self._ended)
             machines = list(dict.fromkeys([one.machine for one in result.task.attempts] + result.absent))
+            machines += [one for one in result.lost_unseen if one not in machines]
             task = self._task(result, Span(min(result.earliest_end(), latest), latest), machines)
             task.is_required = False
             yield task.add(self._fleet, run)

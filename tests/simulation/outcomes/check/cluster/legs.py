@@ -92,7 +92,12 @@ def legs_of(job: Job, fleet: Fleet, processes: list[Process], *, may_move: bool)
         same = [one for one in legs if one.last.machine == process.machine]
         # of several legs that can continue, the one that has waited longest does
         earlier.sort(
-            key=lambda one: (number_of(one.last.process) != number_of(process) - 1, one not in same, one.last.end)
+            key=lambda one: (
+                number_of(one.last.process) != number_of(process) - 1,
+                one not in same,
+                one.last.result == "success" and one.last.reported <= process.at,
+                one.last.end,
+            )
         )
         attempt = _attempt(job, fleet, process)
         if found := earlier or same:

@@ -36,7 +36,9 @@ class Result:
         """The machines that can have been part of the task, and have started nothing."""
         self._missing = [one for one in self.absent if not self._is_left_out(one)]
         span = Span(task.due.start - DETECTION, max([task.due.end, *(one.process.at for one in task.attempts)]))
-        self._may_be_lost_unseen = any(loss_of(task.job, fleet, one, span) for one in task.candidates(fleet, span))
+        self.lost_unseen = [one for one in task.candidates(fleet, span) if loss_of(task.job, fleet, one, span)]
+        """The machines on which it can have been lost before its start."""
+        self._may_be_lost_unseen = bool(self.lost_unseen)
         self.may_be_lost = self._may_be_lost_unseen or any(one.loss for one in task.attempts)
 
     def triggers(self) -> list[Trigger]:

@@ -6,7 +6,8 @@ from math import inf
 
 from tests.simulation.outcomes.check.cluster.reports import JobReport
 from tests.simulation.outcomes.check.cluster.spans import DETECTION
-from tests.simulation.outcomes.check.timeline import Span, moment, touches_any
+from tests.simulation.outcomes.check.cluster.tasks import Task
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 
 
 def check_streaks(report: JobReport) -> None:
@@ -17,12 +18,20 @@ def check_streaks(report: JobReport) -> None:
 
 def _check_not_too_early(report: JobReport) -> None:
     troubled = {one.task for one in report.problems}
-    successes = [span for task in report.tasks if task not in troubled and (span := report.success_of(task))]
+    untroubled = (task for task in report.tasks if task not in troubled and not _fails_elsewhere(report, task))
+    successes = [span for task in untroubled if (span := report.success_of(task))]
     for notice in report.job.pause_notices:
         reset = max((one.start for one in successes if report.notified(one.end) + DETECTION < notice.at), default=-inf)
         problems = (one for one in report.problems if one.span.start <= notice.at and one.span.end >= reset)
         if len({one.task for one in problems if "failure" in one.events}) < report.job.options.get("pause_after", inf):
             report.violate("false alert", notice.at, "pause_after")
+
+
+def _fails_elsewhere(report: JobReport, task: Task) -> bool:
+    """Whether a standalone job was possibly failing on another machine when a task ended. That keeps the count."""
+    end = report.waits.open(task).end
+    others = (one for one in report.problems if task.is_local and one.machine not in ("", *task.machines))
+    return any(one.span.start <= end + SLACK and not report.is_resolved(one, end) for one in others)
 
 
 def _check_paused(report: JobReport, limit: int) -> None:
