@@ -1,0 +1,45 @@
+"""The rows that protocol 13 adds, as they are stored. The samples of its release will have them in whole logs."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from meshcron.core.catalog.state.notice_queues import Head
+from meshcron.domain.standalone import Holder
+from meshcron.formats.pending import Excused, Progress
+from meshcron.formats.pending_rows import row_of, value_of
+from meshcron.formats.rows import PendingRow
+
+PENDING = {
+    '["progress|3-0-60",3,"progress","3-0-60",0,"",0,7,""]': (
+        (
+            '{"uid":3,"active_us":7,"last":null,"has_failed":false,"node_ids":[],"reported":"success","has_gap":true,'
+            '"reported_whole":"held"}'
+        ),
+        Progress(uid=3, run_id="3-0-60", active_us=7, reported="success", has_gap=True, reported_whole="held"),
+    ),
+    '["excused|3-0-60|ab",3,"excused","3-0-60",0,"",0,0,"ab"]': (
+        '{"uid":3,"run_id":"3-0-60","node_id":"ab","attempts":[1,2],"lost_id":"cd"}',
+        Excused(3, "3-0-60", "ab", (1, 2), "cd"),
+    ),
+}
+
+META = {
+    '{"receiver":"ops","given_up":22,"dropped_us":9}': Head(receiver="ops", given_up=22, dropped_us=9),
+    '{"uid":3,"member":2,"node_id":"ab","name":"web","stage":"leaving","since_wall_us":5,"first_wall_us":8,'
+    '"has_stopped":true}': Holder(3, 2, "ab", "web", "leaving", 5, first_wall_us=8, has_stopped=True),
+}
+
+
+@pytest.mark.parametrize("columns", PENDING, ids=["progress", "excused"])
+def test_a_pending_row_is_read_and_written_as_it_is_stored(columns):
+    text, value = PENDING[columns]
+    row = PendingRow(*msgspec.json.decode(columns), text)
+    assert (value_of(row), row_of(value)) == (value, row)
+
+
+@pytest.mark.parametrize("text", META, ids=["notification queue", "holder"])
+def test_a_meta_row_is_read_and_written_as_it_is_stored(text):
+    value = META[text]
+    assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
