@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from meshcron.domain.reasons import OVERLAP
+from meshcron.domain.reasons import NO_MATCH, OVERLAP
 from tests.simulation.scenes import at_end, led
 from tests.simulation.standalone_scenes import Site, every
 
@@ -100,7 +100,8 @@ def test_no_report_is_expected_from_a_machine_that_only_finishes_its_last_run(ch
     site, uid = leaving_during_a_run(**change)
     [holder] = led(site.world).agent.state.holders.of(uid)
     reasons = {notice.reason for message in site.world.notified for notice in message.notices}
-    assert (holder.stage, holder.due_wall_us, reasons) == ("leaving", 0, {f"still running on {site.worker.name}"})
+    reason = NO_MATCH if "tags" in change else f"still running on {site.worker.name}"
+    assert (holder.stage, holder.due_wall_us, reasons) == ("leaving", 0, {reason})
     site.run(10)
     assert (site.holders(uid), site.records(uid)[0].status) == ([], Status.SUCCESS)
 
