@@ -296,14 +296,17 @@ class LocalStarts:
         """36: each start has its own record, or is one of the runs that a merged record counts."""
         world, own = self._world, {one.id: one for one in records}
         merged = sum(counts.succeeded + counts.failed for one in records if (counts := merged_counts(one.reason)))
-        without = 0
+        without = recent = 0
         for id_, (_, definition, active_us) in self._decided.items():
             is_over = id_ not in host.processes and world.now_us - active_us > REPORTED_US
             if definition.uid == uid and id_ in host.disk.taken and is_over:
                 without += id_ not in own
                 is_known = id_ not in own or id_ not in host.ended or own[id_].finished_wall_us
                 assert is_known, f"36: the result of {own[id_].run_id} is not recorded"
-        assert without == merged, f"36: {without} starts on {host.name} have no record, and {merged} are merged"
+            elif definition.uid == uid and id_ in host.ended:  # its report may have arrived already
+                recent += id_ not in own
+        message = f"36: {without} starts on {host.name} have no record, and {merged} are merged"
+        assert without <= merged <= without + recent, message
 
     def _check_covered(self, host, job, records, unmatched, others):
         """10: while a machine holds a job and its clock is right, each tick has one decision there.
