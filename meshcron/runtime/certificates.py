@@ -18,6 +18,7 @@ from msgspec import Struct
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.pauses import time_words
 from meshcron.errors import StartRefused, WrongConfiguration
+from meshcron.files import SAVE_AS_UTF_8, shown_text
 
 LIFETIME_PARTS = 10
 """A certificate expires soon in the last tenth of its lifetime. Automatic renewals come at a half or two thirds."""
@@ -27,7 +28,7 @@ SOON_MAX_US = 30 * DAY_US
 
 RELOAD = '"systemctl reload meshcron" (SIGHUP)'
 
-NO_CERTIFICATE = "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE"
+NO_CERTIFICATE = "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE, in UTF-8"
 
 _PEM_CERTIFICATE = re.compile(
     r"^-----BEGIN (?P<label>(?:TRUSTED |X509 )?CERTIFICATE)-----\s*$(?P<base64>.*?)^-----END (?P=label)-----",
@@ -122,12 +123,13 @@ def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
         return f"{key} is the key of another certificate; use the key that was created with this one"
     if error.reason and error.reason != "PEM_LIB":
         return f"{error.reason.lower().replace('_', ' ')}; create a new certificate and key"
-    return f"{key} contains no private key in PEM format, or has a passphrase; convert it with `openssl pkey`"
+    why = f"{key} contains no private key in PEM format, or has a passphrase"
+    return f"{why}; convert it with `openssl pkey`, or {SAVE_AS_UTF_8} if it is UTF-16"
 
 
 def read_certificate(chain: Path) -> Certificate:
     """Read the first certificate of a PEM chain, which is the server's. Raises OSError and ValueError."""
-    first = _PEM_CERTIFICATE.search(chain.read_text(encoding="utf-8-sig", errors="replace"))
+    first = _PEM_CERTIFICATE.search(shown_text(chain.read_bytes()))
     if first is None:
         raise ValueError(NO_CERTIFICATE)
     der = _element_at(base64.b64decode(first["base64"]), 0)  # a trusted certificate is followed by its trust settings

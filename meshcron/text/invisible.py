@@ -24,7 +24,7 @@ def in_name(name: str) -> str:
 
 
 def in_secret(subject: str, value: str) -> str:
-    """A warning if a secret has an invisible character, or is one line with white space at an end; otherwise "".
+    """A warning if a secret has an invisible character or CRLF, or is one line with white space at an end, or "".
 
     The warning does not quote the secret. `subject` begins it, such as "the passphrase".
     """
@@ -33,6 +33,8 @@ def in_secret(subject: str, value: str) -> str:
     if "\n" not in value.strip() and value != value.strip():
         extra = "an empty line" if "\n" in value else "white space"
         return f"{subject} begins or ends with {extra}, which is kept as part of it"
+    if "\r\n" in value:
+        return f"{subject} has Windows line endings, which are kept as part of it"
     return ""
 
 

@@ -8,27 +8,44 @@ from pathlib import Path
 import pytest
 
 from meshcron import files
-from meshcron.files import saved_text
+from meshcron.files import NotText, saved_text, shown_text
 
 
-@pytest.mark.parametrize("text", ["", "a", "name = 'Köln'\r\n", "\r\n\r\nx"])
-def test_a_byte_order_mark_is_skipped(text: str) -> None:
-    """Windows editors put a byte order mark at the start of UTF-8 files."""
-    assert saved_text(text.encode()) == text
-    assert saved_text(text.encode("utf-8-sig")) == text
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("text", ["", "a", "name = 'Köln 🚀'\r\n", "\r\n\r\nx"])
+def test_a_byte_order_mark_selects_the_encoding(text: str, encoding: str) -> None:
+    marked = f"\ufeff{text}".encode(encoding)
+    assert (saved_text(text.encode()), saved_text(marked), shown_text(marked)) == (text, text, text)
 
 
-@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-def test_utf_16_is_refused_with_an_error_that_names_the_encoding(encoding: str) -> None:
-    """Notepad calls UTF-16 "Unicode". The encoding is detected with or without a byte order mark."""
-    with pytest.raises(ValueError, match="is saved as UTF-16"):
-        saved_text('{"name": "x"}'.encode(encoding))
+NUL_BYTES = "is not UTF-8 text: like UTF-16 without a byte order mark, it has NUL bytes"
 
 
-def test_other_encodings_are_refused() -> None:
+@pytest.mark.parametrize(
+    ("data", "message"),
+    [
+        (b"K\xf6ln", "is not UTF-8 in line 1"),
+        (b"a\n\n\xf6\n", "is not UTF-8 in line 3"),
+        (b"a\r\n\r\n\xf6\r\n", "is not UTF-8 in line 3"),
+        (b"a\r\r\xf6\r", "is not UTF-8 in line 3"),
+        (b"\xef\xbb\xbfa\n\n\xf6\n", "is not UTF-8 in line 3"),
+        ("\ufeff\u4e0a\r\n".encode("utf-16-le") + b"a", "is not valid UTF-16 in line 2"),  # U+4E0A has the byte of LF
+        ("\ufeffa\n".encode("utf-16-be") + b"\xdc\x00", "is not valid UTF-16 in line 2"),
+        ("a\nb".encode("utf-16-le"), f"{NUL_BYTES} in line 1"),
+        ("a\nb".encode("utf-16-be"), f"{NUL_BYTES} in line 1"),
+        ("a\nb".encode("utf-32"), f"{NUL_BYTES} in line 1"),
+        (b"a\n" + "b".encode("utf-16-le"), f"{NUL_BYTES} in line 2"),  # as PowerShell 5 appends with >>
+    ],
+)
+def test_other_encodings_are_refused_with_the_line(data: bytes, message: str) -> None:
     """Guessing the encoding could silently change a name in the file."""
-    with pytest.raises(ValueError, match="is not UTF-8 at byte 1"):
-        saved_text("Köln".encode("latin-1"))
+    with pytest.raises(NotText) as caught:
+        saved_text(data)
+    assert str(caught.value) == message
+
+
+def test_text_that_is_only_shown_loses_only_the_characters_that_cannot_be_read() -> None:
+    assert shown_text("Föhn;2027-01-01\nCafé\n2".encode("cp1252")) == "F\ufffdhn;2027-01-01\nCaf\ufffd\n2"
 
 
 def test_a_replaced_file_is_complete_and_private(tmp_path: Path) -> None:

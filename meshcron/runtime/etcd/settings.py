@@ -72,7 +72,7 @@ def _context(settings: EtcdSettings, ca: str, *_identity: str) -> ssl.SSLContext
             raise TlsFailed(
                 f"ledger_cert and ledger_key: cannot use {settings.cert} with {settings.key} "
                 f"({getattr(error, 'reason', None) or 'not in PEM format'}); "
-                "use a client certificate and its own private key, both in PEM format"
+                "use a client certificate and its own private key, both in PEM format and UTF-8"
             ) from None
     return context
 

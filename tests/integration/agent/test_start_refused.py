@@ -81,8 +81,8 @@ KEY_FILES = {
     "a wrong letter": (b"mk1-" + b"1" * 56, "has a character other than a-z and 2-7"),
     "mistyped": (KEY[:-1].encode() + (b"b" if KEY[-1] == "a" else b"a"), "is mistyped"),
     "guessable": (guessable(), "follows a guessable pattern"),
-    "saved as UTF-16": (KEY.encode("utf-16"), "is saved as UTF-16; save it as UTF-8"),
-    "not text": (b"\xc3\x28k", "is not UTF-8 at byte 0"),
+    "UTF-16 without a mark": (KEY.encode("utf-16-le"), "has NUL bytes in line 1; save it as UTF-8"),
+    "not text": (b"\xc3\x28k", "is not UTF-8 in line 1"),
 }
 
 

@@ -167,8 +167,8 @@ def test_unusable_certificate_and_key_files_are_reported_with_the_cause(secured:
     for content in (b"", "ü".encode(), own.client_key.read_bytes()):
         file.write_bytes(content)
         assert "ledger_ca: bad.pem contains no certificate" in refusal(secured, errors.TlsFailed, ca=file)
-    file.write_bytes(own.ca.read_text().encode("utf-16"))
-    assert "ledger_ca: bad.pem is saved as UTF-16" in refusal(secured, errors.TlsFailed, ca=file)
+    file.write_bytes(own.ca.read_text().encode("utf-16-le"))
+    assert "ledger_ca: bad.pem is not UTF-8 text" in refusal(secured, errors.TlsFailed, ca=file)
     assert "client.pem with server.key (KEY_VALUES_MISMATCH)" in refusal(secured, errors.TlsFailed, key=own.server_key)
     assert "cannot use client.key with client.key" in refusal(secured, errors.TlsFailed, cert=own.client_key)
     subprocess.run(
@@ -203,7 +203,7 @@ def test_a_wrong_etcd_user_or_password_file_is_reported_with_a_remedy(secured: E
         b"wrong\n": "etcd rejects the user 'meshcron' or its password; check ledger_user and password.txt",
         b"\n": "ledger_password_file: password.txt is empty; put only the password into it",
         f"user\n{PASSWORD}\n".encode(): "ledger_password_file: password.txt has several lines; put only the password",
-        PASSWORD.encode("utf-16"): "ledger_password_file: password.txt is saved as UTF-16; save it as UTF-8",
+        b"K\xf6ln": "ledger_password_file: password.txt is not UTF-8 in line 1; save it as UTF-8",
     }.items():
         file.write_bytes(content)
         assert refusal(secured, errors.AuthFailed, password_file=file).startswith(message)

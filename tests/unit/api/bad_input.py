@@ -173,10 +173,10 @@ REFUSED_BODIES = {
     b'{"\\u0000": 1}': "NUL",
     b'{"a": ["\\ud800"]}': "surrogate",
     b'{"a": {"\\udfff": 1}}': "surrogate",
-    b'{"a": "\xff"}': "not UTF-8 at byte 7",
+    b'{"a": "\xff"}': "not UTF-8 in line 1",
     '{"a": "ä"}'.encode("latin-1"): "not UTF-8",
-    '{"a": 1}'.encode("utf-16"): "saved as UTF-16",
-    '{"a": 1}'.encode("utf-16-le"): "saved as UTF-16",
+    '{"a": 1}'.encode("utf-16")[:-1]: "not valid UTF-16",
+    '{"a": 1}'.encode("utf-16-le"): "UTF-16 without a byte order mark",
     b"\xed\xa0\x80": "not UTF-8",
 }
 """Bodies that are not acceptable JSON objects, each with a part of its error message."""

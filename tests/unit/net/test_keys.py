@@ -204,6 +204,6 @@ def test_an_invalid_key_does_not_fall_back_to_another_source(system_file: Path, 
         find_key(tmp_path / "none", tmp_path, {})
     with pytest.raises(StartRefused, match="cannot be read"):
         find_key(tmp_path, tmp_path, {})
-    system_file.write_bytes(b"\xff\xfe")
-    with pytest.raises(StartRefused, match="is saved as UTF-16; save it as UTF-8"):
+    system_file.write_bytes(b"\xff")
+    with pytest.raises(StartRefused, match="is not UTF-8 in line 1; save it as UTF-8"):
         find_key(None, tmp_path, {})

@@ -11,6 +11,6 @@ def test_warning_names_the_code_point_of_an_invisible_character(char):
     assert f"U+{ord(char):04X}" in invisible.in_secret("the value", f"hunter2{char}")
 
 
-@pytest.mark.parametrize("text", ["backup", "s\u00e4ubern", "\u5907\u4efd", "\u092c\u0948\u0915", "a b", " a\r\n\tb\n"])
+@pytest.mark.parametrize("text", ["backup", "s\u00e4ubern", "\u5907\u4efd", "\u092c\u0948\u0915", "a b", " a\n\tb\n"])
 def test_visible_text_has_no_warning(text):
     assert (invisible.in_name(text), invisible.in_secret("the value", text)) == ("", "")

@@ -206,13 +206,12 @@ def test_a_token_file_without_a_token_is_refused(tmp_path: Path, content: bytes)
     assert refused.value.exit_code == 2
 
 
-def test_a_token_file_from_windows_is_accepted_unless_it_is_utf_16(tmp_path: Path) -> None:
-    """A byte order mark is stripped from the token. For UTF-16, the error says to save the file as UTF-8."""
+def test_a_token_file_from_windows_is_accepted_if_its_encoding_is_known(tmp_path: Path) -> None:
     file = tmp_path / "t"
     file.write_bytes(b"\xef\xbb\xbfsecret\r\n")
     assert find(connection_options(tmp_path, "http://127.0.0.1:1", file)).token == "secret"
-    file.write_bytes("secret".encode("utf-16"))
-    with pytest.raises(Failure, match="is saved as UTF-16; save it as UTF-8"):
+    file.write_bytes("secret".encode("utf-16-le"))
+    with pytest.raises(Failure, match="NUL bytes in line 1; save it as UTF-8"):
         find(connection_options(tmp_path, "http://127.0.0.1:1", file))
 
 

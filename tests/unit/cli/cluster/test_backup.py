@@ -12,7 +12,7 @@ def test_a_backup_passphrase_is_read_the_same_however_its_file_was_saved(tmp_pat
         file.write_bytes(saved.encode())
         assert read_passphrase(str(file)) == text
     wrong = {b"": "empty", b"\xef\xbb\xbf\r\n": "empty", b"a\nb\n": "several lines", b"x" * 5000: "larger"}
-    for data, why in (wrong | {text.encode("utf-16"): "UTF-16", text.encode("latin-1"): "not UTF-8"}).items():
+    for data, why in (wrong | {b"a\0b\0": "UTF-16", text.encode("latin-1"): "not UTF-8"}).items():
         file.write_bytes(data)
         with pytest.raises(Failure, match=why):
             read_passphrase(str(file))

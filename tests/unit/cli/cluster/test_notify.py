@@ -58,7 +58,7 @@ def test_notify_add_reads_the_password_and_template_from_files(cli: Any, agent: 
         "template": '{"content": "{text}"}',
     }
     missing = cli("notify", "add", "chat", "https://example.org/x", "--template", str(tmp_path / "none"))
-    assert (missing.exit_code, "cannot be read (No such file or directory)" in missing.stderr) == (2, True)
+    assert (missing.exit_code, "(No such file or directory); check" in missing.stderr) == (2, True)
 
 
 def test_notify_ls_shows_failed_deliveries_with_their_reason(cli: Any, agent: Any) -> None:

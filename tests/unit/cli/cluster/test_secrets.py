@@ -113,3 +113,10 @@ def test_secret_set_with_a_mistyped_name_creates_it_and_points_to_the_similar_se
     remedy = f"meshcron secret rm {name}; meshcron secret set PASSWORD"
     note = f'The similar secret "PASSWORD" is unchanged. If you meant that one: {remedy}\n'
     assert (result.stdout, result.stderr) == (f"{message}\n", note if is_similar else "")
+
+
+def test_a_secret_of_several_lines_keeps_crlf_with_a_warning(cli: Any, agent: Any) -> None:
+    agent.will_respond("PUT", PATH, Reply(201, STORED))
+    result = cli("secret", "set", "PASSWORD", input="a\r\nb\r\n".encode("utf-16"))
+    assert agent.requests[-1].body == {"value": "a\r\nb\r\n"}
+    assert "has Windows line endings, which are kept" in result.stderr

@@ -58,7 +58,7 @@ def test_the_first_config_set_creates_a_world_readable_file(file: Path) -> None:
     ("before", "args", "after"),
     [
         ("# a\nslots = 1  # b\n# c\n", "set slots 8", "# a\nslots = 8  # b\n# c\n"),
-        ("\ufeff# ä\r\nslots = 1\r\n", "set no-mdns yes", "\ufeff# ä\r\nslots = 1\r\nno_mdns = true\r\n"),
+        ("\ufeff# ä\r\nslots = 1\r\n", "set no-mdns yes", "# ä\r\nslots = 1\r\nno_mdns = true\r\n"),
         ("slots = 1", "set horizon=5s", 'slots = 1\nhorizon = "5s"\n'),
         ('[tag]\na = "1" # b\nc = "2"\n# d\n', "set tag a=1,e=3", '[tag]\na = "1" # b\n# d\ne = "3"\n'),
         ('[tag]\na = "1"\n# d\n', "unset tag", "[tag]\n# d\n"),
@@ -73,8 +73,7 @@ def test_the_first_config_set_creates_a_world_readable_file(file: Path) -> None:
     ],
 )
 def test_config_set_and_unset_change_only_the_named_key(file: Path, before: str, args: str, after: str) -> None:
-    """Comments, line endings and a byte order mark are preserved. A file with an invalid value or key can be
-    repaired."""
+    """Comments and line endings are preserved. A file with an invalid value or key can be repaired."""
     write(file, before)
     result = run(*args.split())
     assert (result.exit_code, file.read_bytes().decode()) == (0, after), result.output
@@ -108,7 +107,7 @@ def test_an_invalid_value_leaves_the_config_file_unchanged(file: Path, args: lis
     assert message in result.stderr
 
 
-@pytest.mark.parametrize(("data", "cause"), [(b"slots = ", "not TOML"), ("slots = 1".encode("utf-16"), "UTF-16")])
+@pytest.mark.parametrize(("data", "cause"), [(b"slots = ", "not TOML"), (b"\n# K\xf6ln", "not UTF-8 in line 2")])
 def test_an_unparsable_config_file_is_not_overwritten(file: Path, data: bytes, cause: str) -> None:
     write(file, "").write_bytes(data)
     result = run("set", "slots", "2")

@@ -26,7 +26,7 @@ def join(tmp_path, monkeypatch):
     return lambda *args, **more: CliRunner().invoke(root, ["join", "--data-dir", str(tmp_path), *args], **more)
 
 
-@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig"])
+@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig", "utf-16"])
 def test_join_accepts_a_machine_that_already_has_the_cluster_key(join, tmp_path, encoding):
     """An interrupted `join` may already have stored the cluster key. A second `join` succeeds, and saves the addresses
     from the invitation code."""
@@ -44,7 +44,7 @@ def test_join_accepts_a_machine_that_already_has_the_cluster_key(join, tmp_path,
         (KEY.text, "does not begin with"),
         (CODE[:-2], "the invitation code is mistyped"),
         (b"a" * 20_000, "the limit"),
-        (CODE.encode("utf-16"), "UTF-16"),
+        (CODE.encode("utf-16-le"), "UTF-16"),
     ],
     ids=["empty", "key", "cut", "long", "utf-16"],
 )
