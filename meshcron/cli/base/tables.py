@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate, takewhile, zip_longest
+from itertools import accumulate, islice, takewhile, zip_longest
 from typing import NamedTuple
 
 GAP = "  "
@@ -33,9 +32,6 @@ TERMINAL_TITLES = {
 """Titles that differ on a terminal. Piped tables keep the released titles, because scripts may read them."""
 
 CHAR_WIDTH_MAX = 2
-
-EMOJI_STYLE = "\ufe0f"
-"""Many terminals draw the preceding character two columns wide."""
 
 
 class Cell(NamedTuple):
@@ -153,20 +149,30 @@ def _total(widths: Iterable[int]) -> int:
 
 def width(text: str) -> int:
     """The number of terminal columns that a printable text takes."""
-    return len(text) if text.isascii() else sum(map(_char_width, text))
+    if text.isascii():
+        return len(text)
+    import wcwidth  # noqa: PLC0415 - slow to import, and most tables are ASCII
+
+    return wcwidth.width(text)
 
 
-def _char_width(char: str) -> int:
-    if unicodedata.category(char) in {"Mn", "Me", "Cf"}:
-        return int(char == EMOJI_STYLE)
-    return CHAR_WIDTH_MAX if unicodedata.east_asian_width(char) in "WF" else 1
+def _graphemes(text: str) -> Iterator[str]:
+    """The parts of a text that a line break must not divide, such as a letter with its accent."""
+    if text.isascii():
+        return iter(text)
+    import wcwidth  # noqa: PLC0415 - as in `width`
+
+    return wcwidth.iter_graphemes(text)
 
 
 def wrap(text: str, limit: int) -> list[str]:
     """Break a text into lines of at most `limit` columns, at spaces if possible. `textwrap` counts only characters."""
     lines: list[str] = []
-    while len(text) > 1 and width(text) > limit:
-        end = max(1, sum(1 for _ in takewhile(limit.__ge__, accumulate(map(_char_width, text)))))
+    while width(text) > limit:
+        fitting = sum(1 for _ in takewhile(limit.__ge__, accumulate(map(width, _graphemes(text)))))
+        end = sum(map(len, islice(_graphemes(text), max(1, fitting))))
+        if end == len(text):  # a single character is wider than the limit
+            break
         if (space := text.rfind(" ", 0, end + 1)) > 0:
             end = space
         lines.append(text[:end])

@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-import ctypes
 import io
 import os
 import re
 import sys
 from collections.abc import Sequence
 
+import colorama
+
 from meshcron.cli.base.failures import USAGE, Failure
-
-OUTPUT_HANDLES = (-11, -12)
-"""The arguments of GetStdHandle for stdout and stderr."""
-
-ENABLE_VIRTUAL_TERMINAL_PROCESSING = 4
 
 
 def prepare() -> None:
     """Adapt the streams and the variables of this process, before a command runs."""
     _write_utf_8()
-    _enable_colors()
+    # Unlike just_fix_windows_console, this keeps the streams' attributes, also on a legacy console and for `>NUL`.
+    colorama.init(strip=False)
     _unquote_variables()
 
 
@@ -32,16 +29,6 @@ def _write_utf_8() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not os.environ.get("PYTHONIOENCODING"):
             stream.reconfigure(encoding="utf-8")
-
-
-def _enable_colors() -> None:
-    """Let the console interpret escape sequences. Unlike Windows Terminal, the classic one would print them."""
-    if sys.platform == "win32" and any(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
-        kernel, mode = ctypes.WinDLL("kernel32"), ctypes.c_ulong()
-        for number in OUTPUT_HANDLES:
-            handle = ctypes.c_void_p(kernel.GetStdHandle(number))
-            if kernel.GetConsoleMode(handle, ctypes.byref(mode)):
-                kernel.SetConsoleMode(handle, mode.value | ENABLE_VIRTUAL_TERMINAL_PROCESSING)
 
 
 def _unquote_variables() -> None:

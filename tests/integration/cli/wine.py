@@ -26,7 +26,8 @@ def windows_python() -> Path:
         install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:"]
         target = ["--platform", "win_amd64", "--python-version", PYTHON_VERSION, "--constraint", layers.CONSTRAINTS]
         site_packages = root / "python/Lib/site-packages"
-        subprocess.run([*install, *target, "--target", site_packages, *layers.requirements()], check=True)
+        wanted = [line.partition(";")[0] for line in layers.requirements()]  # pip evaluates markers for this system
+        subprocess.run([*install, *target, "--target", site_packages, *wanted], check=True)
 
     inputs = (PYTHON_VERSION, layers.requirements(), layers.CONSTRAINTS.read_text())
     return layers.cached("windows-python", inputs, build) / "python"

@@ -189,6 +189,11 @@ def test_text_width_agrees_with_the_c_library():
     assert [width(word) for word in WIDE.split()] == [display_width(word) for word in WIDE.split()]
 
 
+@pytest.mark.parametrize("emoji", ["👩\u200d👩\u200d👧", "👍🏽", "🇩🇪", "❤\ufe0f"])
+def test_an_emoji_of_several_code_points_takes_two_columns_and_is_not_divided(emoji):
+    assert (width(emoji), wrap(emoji * 3, 5), wrap(emoji, 1)) == (2, [emoji * 2, emoji], [emoji])
+
+
 TEXTS = st.text("ab  夜🚀\u0301", max_size=60).map(lambda text: " ".join(text.split()) or "-")
 
 
