@@ -1,4 +1,4 @@
-"""Describes the machines that tags select. People see `nas`, and not the built-in tag that `--on nas` sets."""
+"""Splits typed tags, and describes the machines that they select: `nas`, not the built-in tag that `--on nas` sets."""
 
 from __future__ import annotations
 
@@ -10,6 +10,22 @@ ONE_TAG = ("meshcron.os", "linux:1")
 
 ALL_MACHINES = "all machines"
 """Where a job without tags runs."""
+
+
+def split_pairs(typed: str) -> list[str]:
+    """The `K=V` pairs in what a user typed as one: `a=b,c=d`, `a=b; c=d` and `a=b c=d` each have two.
+
+    `regions=eu,us` is a single pair. A value that has its own `=` takes the rest, as in `owner=cn=ops,dc=lan`.
+    """
+    key, *texts = typed.rstrip(",;").split("=")
+    pairs = list[str]()
+    for text in map(str.strip, texts[:-1]):  # each has a value, a separator and the next key
+        separator = max(text.rfind(","), text.rfind(";"))
+        if separator < 0 and (separator := text.rfind(" ")) < 0:
+            break
+        pairs.append(f"{key}={text[:separator].rstrip(',; ')}")
+        key = text[separator + 1 :].lstrip()
+    return [*pairs, "=".join([key, *texts[len(pairs) :]])]
 
 
 def without_counts(tags: Mapping[str, str] | None) -> dict[str, str]:

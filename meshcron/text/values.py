@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from meshcron.domain.tag_words import split_pairs
 from meshcron.errors import InvalidRequest
 from meshcron.text import durations
 from meshcron.text.sizes import size_bytes
@@ -33,6 +34,9 @@ TAGS_BYTES_MAX = 64 * 1024
 
 PORT_MAX = 65535
 """Ports have 16 bits."""
+
+GROUP_SEPARATOR = re.compile(r"[,;|]")
+"""Separates the groups in the header of a reverse proxy."""
 
 SWITCH_WORDS = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
 
@@ -321,34 +325,45 @@ def _split(place: str, value: object) -> tuple[str, int | None]:
 
 
 def listed(item: Reader) -> Reader:
-    """Return a reader for a list whose elements are parsed by `item`. A single value counts as a list of one."""
+    """Return a reader for a list whose elements are parsed by `item`. Commas in a string also separate elements."""
 
     def read(place: str, value: object) -> tuple[object, ...]:
-        return tuple(item(place, element) for element in (value if isinstance(value, list | tuple) else [value]))
+        return tuple(item(place, element) for given in _texts(place, value) for element in given.split(","))
 
     return read
+
+
+def _texts(place: str, value: object) -> list[str]:
+    """The strings of a list. A single value counts as a list of one."""
+    return [text(place, element) for element in (value if isinstance(value, list | tuple) else [value])]
 
 
 def mapped(item: Reader) -> Reader:
-    """Return a reader for `K=V` strings or a TOML table, with each value parsed by `item`.
-
-    A key may contain `=`, as LDAP group names do.
-    """
+    """Return a reader for `GROUP=ROLE` strings or a TOML table, with each role parsed by `item`."""
 
     def read(place: str, value: object) -> dict[str, object]:
-        if isinstance(value, dict):
-            return {text(place, name): item(place, content) for name, content in value.items()}
         found = dict[str, object]()
-        for assignment in listed(text)(place, value):
-            name, equals, content = str(assignment).rpartition("=")
-            if not (name.strip() and equals):
-                raise InvalidRequest(
-                    place, f"{assignment!r} is not GROUP=ROLE", "write an assignment such as admins=admin"
-                )
-            found[name.strip()] = item(place, content.strip())
+        for group, content in _group_pairs(place, value):
+            if separator := GROUP_SEPARATOR.search(group):
+                why = f"no user can be in the group {group!r}, because {separator[0]!r} separates the proxy's groups"
+                raise InvalidRequest(place, why, "give each group its own assignment, such as admins=admin")
+            role = item(place, content)
+            if found.setdefault(group, role) != role:
+                raise InvalidRequest(place, f"{group!r} is given with several roles", "keep one of them")
         return found
 
     return read
+
+
+def _group_pairs(place: str, value: object) -> Iterable[tuple[str, object]]:
+    if isinstance(value, dict):
+        return [(text(place, group), content) for group, content in value.items()]
+    pairs = [assignment.rpartition("=") for assignment in _texts(place, value)]  # a group may contain `=`, as in LDAP
+    for group, equals, content in pairs:
+        if not (group.strip() and equals):
+            why = f"{group + equals + content!r} is not GROUP=ROLE"
+            raise InvalidRequest(place, why, "write an assignment such as admins=admin")
+    return [(group.strip(), content) for group, _, content in pairs]
 
 
 def tags(place: str, value: object) -> dict[str, str]:
@@ -374,7 +389,7 @@ def tags(place: str, value: object) -> dict[str, str]:
 def _tag_pairs(place: str, value: object) -> Iterable[tuple[str, str]]:
     if isinstance(value, dict):
         return [(text(place, name), text(place, content)) for name, content in value.items()]
-    pairs = [assignment.partition("=") for assignment in listed(text)(place, value)]
+    pairs = [pair.partition("=") for given in _texts(place, value) for pair in split_pairs(given)]
     for name, equals, _ in pairs:
         if not equals:
             raise InvalidRequest(place, f"{name!r} is not K=V", f"add a value, such as {name or 'role'}=web")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.config import GATE_PORT, KEYS, ROLES, Config
-from meshcron.config_loader import OTHER_VARIABLES, Machine, config_files, file_key, load
+from meshcron.config_loader import OTHER_VARIABLES, Machine, config_files, file_key, files_beside, load
 from meshcron.domain import constants
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.text.values import Address
@@ -304,15 +304,12 @@ def test_invalid_toml_prevents_the_start(tmp_path: Path, content: bytes) -> None
 
 
 @pytest.mark.parametrize("text", ["slots = 7\r\n", "\r\n\r\n# Köln\r\nslots = 7", "slots = 7\n\n\n"])
-def test_a_config_file_from_windows_is_accepted_unless_it_is_utf_16(tmp_path: Path, text: str) -> None:
-    """Notepad writes a byte order mark and CR LF line endings, which are accepted. Its "Unicode" encoding is UTF-16,
-    which is refused."""
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_config_file_from_windows_is_accepted(tmp_path: Path, text: str, encoding: str) -> None:
+    """Notepad writes a byte order mark and CR LF line endings. Its "Unicode" encoding is UTF-16."""
     file = tmp_path / "meshcron.toml"
-    file.write_bytes(text.encode("utf-8-sig"))
+    file.write_bytes(text.encode(encoding))
     assert load({}, {}, [file], MACHINE).slots == 7
-    file.write_bytes(text.encode("utf-16"))
-    with pytest.raises(StartRefused, match=r"meshcron\.toml is saved as UTF-16: save it as UTF-8"):
-        load({}, {}, [file], MACHINE)
 
 
 def test_a_user_without_a_home_directory_gets_the_system_data_directory(
@@ -342,10 +339,10 @@ def test_the_config_object_is_immutable() -> None:
 
 def test_proxy_groups_are_mapped_to_roles_by_flags_or_a_table(tmp_path: Path) -> None:
     """The name of an LDAP group may contain `=`, so only the last `=` separates the role."""
-    groups = ["cn=admins,dc=lan=admin", "staff=viewer"]
+    groups = ["cn=Domain Admins=admin", "staff=viewer"]
     config = load({"proxy": ["10.0.0.5", "172.18.0.1/16"], "proxy_role": groups}, {}, [], MACHINE)
     assert config.proxy == ("10.0.0.5/32", "172.18.0.0/16")
-    assert config.proxy_role == {"cn=admins,dc=lan": "admin", "staff": "viewer"}
+    assert config.proxy_role == {"cn=Domain Admins": "admin", "staff": "viewer"}
     file = write(tmp_path, 'proxy = "10.0.0.5"\n[proxy_role]\nstaff = "editor"\n')
     assert load({}, {}, [file], MACHINE).proxy_role == {"staff": "editor"}
     assert ROLES == constants.ROLES
@@ -358,6 +355,9 @@ def test_proxy_groups_are_mapped_to_roles_by_flags_or_a_table(tmp_path: Path) ->
         ({"proxy": ["proxy.example"]}, "--proxy"),
         ({"proxy_role": ["staff"]}, "--proxy-role"),
         ({"proxy_role": ["staff=boss"]}, "--proxy-role"),
+        ({"proxy_role": ["staff=admin,guests=viewer"]}, "--proxy-role"),
+        ({"proxy_role": {"cn=admins,dc=lan": "admin"}}, "--proxy-role"),
+        ({"proxy_role": ["staff=admin", "staff=viewer"]}, "--proxy-role"),
         ({"proxy_user": "Remote User"}, "--proxy-user"),
     ],
 )
@@ -409,3 +409,42 @@ def test_an_etcd_password_without_tls_causes_a_warning(url: str, warns: int) -> 
     # Commas in MESHCRON_LEDGER do not split the value into a list.
     config = load({"ledger_user": "u", "ledger_password_file": "p"}, {"MESHCRON_LEDGER": url}, [], MACHINE)
     assert config.warnings() == ["the password for etcd is sent unencrypted (write etcds:// in ledger)"] * warns
+
+
+@pytest.mark.parametrize("typed", ["a=b,c=d", "a=b, c=d", "a=b;c=d", "a=b c=d", "a = b , c = d,"])
+def test_several_tags_in_one_text_are_separate_tags_in_every_source(tmp_path: Path, typed: str) -> None:
+    configs = [load({"tag": (typed,)}, {}, [], MACHINE), load({}, {"MESHCRON_TAG": typed}, [], MACHINE)]
+    configs += [load({}, {}, [write(tmp_path, toml)], MACHINE) for toml in (f'tag = "{typed}"', f'tag = ["{typed}"]')]
+    assert [config.tag for config in configs] == [{"a": "b", "c": "d"}] * 4
+
+
+def test_a_table_of_tags_keeps_its_values(tmp_path: Path) -> None:
+    """These keys are also settings, but their values are those of tags."""
+    file = write(tmp_path, '[tag]\na = "b,c=d"\nname = "db"\npriority = "1"\nhttp = "yes"\nproxy = "squid"\n')
+    expected = {"a": "b,c=d", "name": "db", "priority": "1", "http": "yes", "proxy": "squid"}
+    assert load({}, {}, [file], MACHINE).tag == expected
+
+
+@pytest.mark.parametrize("line", ['voter = "never"', "slots = 4", 'join = "nas"', 'run_as = ["www"]', "no_mdns = true"])
+def test_a_setting_that_was_appended_after_a_table_is_refused(tmp_path: Path, line: str) -> None:
+    error = refused({}, {}, write(tmp_path, f'[tag]\nrole = "web"\n{line}\n'))
+    assert error.why == f"the key {line.split(maxsplit=1)[0]} has no effect inside this table"
+    assert error.hint.startswith("move it above the table")
+
+
+def test_commas_separate_the_items_of_a_list_in_every_source(tmp_path: Path) -> None:
+    configs = [
+        load({"run_as": ("www,backup",)}, {}, [], MACHINE),
+        load({}, {"MESHCRON_RUN_AS": "www,backup"}, [], MACHINE),
+        load({}, {}, [write(tmp_path, 'run_as = "www, backup"')], MACHINE),
+    ]
+    assert [config.run_as for config in configs] == [("www", "backup")] * 3
+
+
+@pytest.mark.parametrize("name", ["meshcron.toml", "conf.d", "conf.d/site.toml"])
+def test_a_broken_link_does_not_count_as_a_missing_configuration(tmp_path: Path, name: str) -> None:
+    """Its target may be on a file system that is not mounted yet. The agent would start with the defaults."""
+    (tmp_path / name).parent.mkdir(exist_ok=True)
+    (tmp_path / name).symlink_to(tmp_path / "gone")
+    with pytest.raises(StartRefused, match=re.escape(f"{tmp_path / name} cannot be read (No such file or directory)")):
+        load({}, {}, files_beside(tmp_path / "meshcron.toml"), MACHINE)

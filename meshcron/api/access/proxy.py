@@ -6,7 +6,6 @@ its own token. So the user never gets a higher role than that token has.
 
 from __future__ import annotations
 
-import re
 from ipaddress import ip_address, ip_network
 
 from msgspec import Struct
@@ -17,11 +16,10 @@ from meshcron.domain.constants import RANKS, Role
 from meshcron.errors import Forbidden
 from meshcron.service.schema.bodies import printable
 from meshcron.systemd import how_to_add
+from meshcron.text.values import GROUP_SEPARATOR
 
 NAME_CHARS_MAX = 128
 """The maximum length of a user name in the audit log."""
-
-_GROUP_SEPARATOR = re.compile(r"[,;|]")
 
 
 class ProxyUser(Struct, frozen=True):
@@ -57,7 +55,7 @@ class Proxies:
         name = _only(headers, self._settings.user_header)
         if not name:
             return None
-        groups = map(str.strip, _GROUP_SEPARATOR.split(_only(headers, self._settings.groups_header)))
+        groups = map(str.strip, GROUP_SEPARATOR.split(_only(headers, self._settings.groups_header)))
         roles = [self._settings.roles[group] for group in groups if group in self._settings.roles]
         if not roles:
             remedy = how_to_add("proxy_role", "GROUP=viewer")

@@ -164,8 +164,6 @@ def _tag_changes(typed: str) -> dict[str, str | None]:
         ) from None
     if not pairs:
         raise InvalidRequest("tags", "enter at least one tag", "use the form role=web")
-    if any(pair.endswith(",") for pair in pairs):
-        raise InvalidRequest("tags", "separate tags with spaces, not commas", "write them as in role=web zone=a")
     return fields.tag_assignments(pairs)
 
 

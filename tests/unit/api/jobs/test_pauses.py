@@ -131,6 +131,7 @@ def test_a_cluster_pause_allows_new_jobs_if_it_has_a_duration_or_sets_allow_new_
         ({"until": "2000-01-01T00:00:00Z"}, "until"),
         ({"until": 5}, "until"),
         ({"tag": "web"}, "tag"),
+        ({"tag": "role=web,zone=a"}, "tag"),
         ({"tag": "role=web", "jobs": ["a"]}, "tag"),
         ({"jobs": "a"}, "jobs"),
         ({"allow_new_jobs": "maybe"}, "allow_new_jobs"),

@@ -198,7 +198,7 @@ def test_a_wrong_clock_does_not_change_the_uptime(cluster):
     [
         ("web", "Try: add a value, such as web=web"),
         (" ", "Enter at least one tag"),
-        ("a=1, b=2", "not commas"),
+        ("a=1,a=2", "is given twice"),
         ("a='1", "quote or backslash"),
         ("meshcron.os=x", "reserved for built-in tags"),
         ("role=web:2", "cannot be selected by a job"),

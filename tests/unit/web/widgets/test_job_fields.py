@@ -119,3 +119,19 @@ def test_merging_concurrent_edits_keeps_both_and_reports_conflicts() -> None:
     assert both == given | {"timeout": "3h", "retries": "5", "schedule": "1 1 * * *"}
     assert fields == {"schedule"}
     assert merged(mine, theirs, "of another version")[0] == mine
+
+
+@pytest.mark.parametrize("typed", ["a=b,c=d", "a=b, c=d", "a=b;c=d", "a=b ; c=d"])
+def test_several_tags_in_one_word_are_separate_tags(typed: str) -> None:
+    assert edited(FULL, tags=typed).tags == {"a": "b", "c": "d"}
+
+
+def test_a_stored_tag_that_looks_like_two_tags_stays() -> None:
+    job = replace(FULL, tags={"a": "b,c=d"})
+    assert edited(job, tags=form_values(job)["tags"] + " zone=a").tags == {"a": "b,c=d", "zone": "a"}
+
+
+@pytest.mark.parametrize(("field", "typed"), [("tags", "A=1 A=2"), ("tags", "A=1,A=2"), ("env", "A=1\nA=2")])
+def test_two_values_for_one_key_are_refused(field: str, typed: str) -> None:
+    with pytest.raises(InvalidRequest, match="A is given with several values"):
+        edited(FULL, **{field: typed})
