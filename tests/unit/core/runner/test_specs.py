@@ -1,11 +1,12 @@
-"""How the memory limit in a job's definition reaches its process."""
+"""How the memory limit and the payload in a job's definition reach its process."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshcron.core.runner.specs import spec_of
+from meshcron.core.runner.specs import launch_of, spec_of
 from meshcron.domain.model import Job, Limits
+from meshcron.formats.messages import Order
 from meshcron.text.sizes import size_bytes
 
 
@@ -42,3 +43,11 @@ def test_the_memory_limit_of_a_job_overrides_the_dkron_mem_limit() -> None:
     """If a job has both limits, `limits.memory` wins, because it is the one that users see."""
     job = Job(name="x", schedule="@hourly", executor_config={"mem_limit": "50MB"}, limits=Limits(memory_bytes=7))
     assert spec_of(job, 1, 1).limits == Limits(memory_bytes=7)
+
+
+def test_a_job_does_not_read_the_byte_order_mark_of_its_stored_payload() -> None:
+    job = Job(name="x", schedule="@hourly", command="cat", payload="\ufeffDELETE FROM old;\n")
+    names = dict.fromkeys(("execution_id", "node_id", "digest", "run_id"), "x")
+    times = dict.fromkeys(("scheduled_wall_us", "due_cluster_us", "start_by_cluster_us", "wait_until_cluster_us"), 1)
+    order = Order(uid=1, revision=1, attempt=1, **names, **times)
+    assert launch_of(order, spec_of(job, 1, 1), "web1").payload == "DELETE FROM old;\n"
