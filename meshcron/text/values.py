@@ -391,6 +391,8 @@ def _tag_pairs(place: str, value: object) -> Iterable[tuple[str, str]]:
         return [(text(place, name), text(place, content)) for name, content in value.items()]
     pairs = [pair.partition("=") for given in _texts(place, value) for pair in split_pairs(given)]
     for name, equals, _ in pairs:
+        if name.startswith(('"', "'", "[", "{")):  # Docker's --env-file keeps the quotes around a value
+            raise InvalidRequest(place, f"the key {name!r} begins with a quote or bracket", "write tags as in a=b,c=d")
         if not equals:
             raise InvalidRequest(place, f"{name!r} is not K=V", f"add a value, such as {name or 'role'}=web")
     return [(name.strip(), content.strip()) for name, _, content in pairs]

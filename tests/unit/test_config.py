@@ -448,3 +448,9 @@ def test_a_broken_link_does_not_count_as_a_missing_configuration(tmp_path: Path,
     (tmp_path / name).symlink_to(tmp_path / "gone")
     with pytest.raises(StartRefused, match=re.escape(f"{tmp_path / name} cannot be read (No such file or directory)")):
         load({}, {}, files_beside(tmp_path / "meshcron.toml"), MACHINE)
+
+
+@pytest.mark.parametrize("value", ['"role=web"', "'role=web,zone=a'", '["role=web"]', '{role="web"}'])
+def test_quotes_in_a_variable_do_not_become_part_of_a_tag(value: str) -> None:
+    error = refused({}, {"MESHCRON_TAG": value})
+    assert (error.field, error.hint) == ("MESHCRON_TAG", "write tags as in a=b,c=d")
