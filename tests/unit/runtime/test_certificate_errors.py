@@ -34,3 +34,16 @@ def test_each_unusable_certificate_or_key_gets_a_specific_error(tmp_path: Path) 
         with pytest.raises(StartRefused) as raised:
             server_context(*files, "share_cert")
         assert str(raised.value).startswith(f"share_cert {files[0]}: cannot be used: {cause}")
+
+
+@pytest.mark.expensive
+@pytest.mark.parametrize("index", [0, 1], ids=["certificate", "key"])
+def test_a_pem_file_from_windows_works_or_the_error_names_the_encoding(tmp_path: Path, index: int) -> None:
+    """OpenSSL reads these files itself, and does not know UTF-16."""
+    files = certificate(tmp_path)
+    text = files[index].read_text().replace("\n", "\r\n")
+    files[index].write_bytes(text.encode("utf-8-sig"))
+    server_context(*files)
+    files[index].write_bytes(text.encode("utf-16"))
+    with pytest.raises(StartRefused, match="UTF-8"):
+        server_context(*files)
