@@ -163,6 +163,12 @@ TARGETS = {
     "days_off": Target(
         check_days_off,
         text_seeds(DAYS_OFF),
-        ["core.schedule.blackouts", "core.schedule.date_lists", "core.schedule.calendars"],
+        [
+            "core.schedule.blackouts",
+            "core.schedule.date_lists",
+            "core.schedule.table_rows",
+            "core.schedule.written_dates",
+            "core.schedule.calendars",
+        ],
     ),
 }

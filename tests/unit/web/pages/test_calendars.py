@@ -28,3 +28,11 @@ def test_an_invalid_calendar_is_rejected_and_stays_in_the_form(admin: Browser, c
     assert page.status == 400
     assert b"someday" in page.body
     assert not cluster.resources
+
+
+def test_a_pasted_table_is_read_whole_or_refused(admin: Browser, cluster: FakeCluster) -> None:
+    page = admin.send("/ui/calendars", name="holidays", text="2099-12-24 - 31 Closed", do="set")
+    assert (page.status, b"may continue its date" in page.body, cluster.resources) == (400, True, {})
+    table = 'start\tname\tstop\r\n2099-08-06\t"Closed;\r\nall"\t17 Aug 2099\r\n'
+    assert admin.send("/ui/calendars", name="holidays", text=table, do="set").status == 303
+    assert "2099-08-06 to 2099-08-17 Closed; all" in text_of(admin)
