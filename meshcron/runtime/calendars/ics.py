@@ -46,9 +46,10 @@ UTC_NAMES = frozenset({"UTC", "GMT", "ETC/UTC", "ETC/GMT"})
 FIX_EVENT = "correct or remove the event, or use a list with one date on each line"
 ADD_ZONE = "add a line such as X-WR-TIMEZONE:Europe/Berlin after BEGIN:VCALENDAR"
 
-_TRAILING_BLANKS = re.compile(r"(?<![ \t])[ \t]++(?=\r?\n(?![ \t]))")
+_LINE_END = re.compile(r"\r+\n?")
+_TRAILING_BLANKS = re.compile(r"(?<![ \t])[ \t]++(?=\n(?![ \t]))")
 _END = re.compile(r"^END:VCALENDAR", re.MULTILINE | re.IGNORECASE)
-_EMPTY_LIST = re.compile(r"^(?:EX|R)DATE[^:\n]*:\r?\n(?![ \t])", re.MULTILINE)
+_EMPTY_LIST = re.compile(r"^(?:EX|R)DATE[^:\n]*:\n(?![ \t])", re.MULTILINE)
 _END_OF_DAY = re.compile(r"^(DTEND[^:\n]*:\d{8})T240000", re.MULTILINE)
 _NTH_WEEKDAY = re.compile(r"[+-]?[1-5][A-Z]{2}")
 
@@ -76,6 +77,7 @@ def read_ics(text: str, first_year: int) -> tuple[list[Days], list[str]]:
 
 def _parse(text: str) -> list[Any]:
     remedy = "download or export the file again"
+    text = _LINE_END.sub("\n", text)
     ends = list(_END.finditer(text))
     if not ends or "BEGIN:" in text[ends[-1].end() :].upper():
         raise InvalidRequest("text", "is incomplete: the last END:VCALENDAR is missing", remedy)

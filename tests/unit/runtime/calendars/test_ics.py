@@ -48,6 +48,7 @@ CASES = {
         "2027-12-25 2028-12-25",
     ),
     "until 24:00": (ics("DTSTART:20271224T000000 DTEND:20271225T240000"), "2027-12-24..2027-12-25"),
+    "only CR": (ics("DTSTART:2027 0402 EXDATE:").replace("\n0402", "\n 0402").replace("\n", "\r"), "2027-04-02"),
     "text after the end": (ics("DTSTART:20270402") + "X-COMMENT:cached", "2027-04-02"),
     "RDATE": (
         ics("DTSTART;VALUE=DATE:20270328 RDATE;VALUE=DATE:20280416,20290401 RDATE;VALUE=DATE:20300421"),
