@@ -30,6 +30,9 @@ RECENT_US = 31 * 24 * HOUR_US
 
 SIMPLIFY = "remove past years and events that repeat very often, or use a list with one date on each line"
 
+NOT_UTF_8 = 'some characters are unreadable, because the file is not UTF-8: save it as UTF-8, in Excel as "CSV UTF-8"'
+"""For a text with U+FFFD. Dates are ASCII, so that is usually in a name, and no reason to refuse the days."""
+
 
 class Request(msgspec.Struct, frozen=True):
     """The input of the child process: a calendar file and the resource limits."""
@@ -58,6 +61,14 @@ class CalendarReader:
 
     async def read(self, text: str, now_wall_us: int) -> tuple[str, tuple[str, ...]]:
         """Convert a calendar file into its stored form, and return that with any warnings. Raises InvalidRequest."""
+        notes = (NOT_UTF_8,) if "\ufffd" in text else ()
+        try:
+            body, warnings = await self._convert(text, now_wall_us)
+        except InvalidRequest as error:
+            raise InvalidRequest("text", error.why, ". Also, ".join((error.hint, *notes))) from None
+        return body, (*warnings, *notes)
+
+    async def _convert(self, text: str, now_wall_us: int) -> tuple[str, tuple[str, ...]]:
         if len(text) <= SHORT_LIST_CHARS and not is_icalendar(text):
             return calendar_body(text), ()
         request = Request(text, day_of(now_wall_us - RECENT_US).year, CPU_SECONDS_MAX, MEMORY_BYTES_MAX)

@@ -77,3 +77,19 @@ def test_the_calendar_parser_is_stopped_at_its_cpu_time_and_memory_limits(monkey
 def test_agent_startup_does_not_import_the_icalendar_libraries():
     program = "import sys, meshcron.daemon.main; print({'icalendar', 'recurring_ical_events'} & sys.modules.keys())"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "set()\n"
+
+
+def test_a_file_in_windows_1252_gives_its_days_and_names_the_remedy(agent, tmp_path):
+    """A dash between two dates is unreadable too. That file is refused, because the dash decides the days."""
+    file = tmp_path / "holidays"
+
+    def set_calendar(text):
+        file.write_bytes(text.encode("cp1252"))
+        done = meshcron("calendar", "set", "holidays", file, "--data-dir", agent.directory)
+        assert '"CSV UTF-8"' in done.stderr
+        return done.returncode, agent.call("GET", "/v1/calendars/holidays")["days"]
+
+    days = [{"from": "2099-12-24", "to": "2099-12-26", "name": "No\ufffdl"}]
+    assert set_calendar("F\u00eate;von;bis\r\nNo\u00ebl;24.12.2099;26.12.2099\r\n") == (0, days)
+    assert set_calendar("2099-12-01 \u2013 2099-12-05") == (2, days)
+    assert set_calendar(ics("SUMMARY:No\u00ebl DTSTART:20991224 DTEND:20991227").replace("\n", "\r")) == (0, days)

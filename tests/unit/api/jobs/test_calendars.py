@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from meshcron.runtime.calendars.reader import NOT_UTF_8
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 
@@ -26,3 +27,11 @@ def test_invalid_or_oversized_calendar_is_rejected(admin: Client, cluster: FakeC
     days = "".join(f"{year}-01-{day:02d} {'x' * 60}\n" for year in range(2000, 2100) for day in range(1, 29, 2))
     assert admin("PUT", "/v1/calendars/holidays", {"text": days}).status == 413
     assert not cluster.resources
+
+
+def test_unreadable_characters_are_named_in_the_warning_or_the_error(admin: Client) -> None:
+    stored = admin("PUT", "/v1/calendars/holidays", {"text": "No\ufffdl,2099/12/25"})
+    assert stored.json["days"] == [{"from": "2099-12-25", "to": "2099-12-25", "name": "No\ufffdl"}]
+    assert stored.json["warnings"] == [NOT_UTF_8]
+    refused = admin("PUT", "/v1/calendars/holidays", {"text": "2099-12-24 \ufffd 31"})
+    assert (refused.status, refused.json["error"]["hint"].endswith(NOT_UTF_8)) == (400, True)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from meshcron.core.schedule.calendars import calendar_body
 from tests.unit.cli.conftest import Reply, refused
 
 HOLIDAYS = {
@@ -19,7 +21,7 @@ HOLIDAYS = {
 }
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_calendar_file_is_decoded_from_common_encodings(cli: Any, agent: Any, tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "days.txt"
     file.write_bytes("2026-12-25 No\u00ebl\r\n".encode(encoding))
@@ -27,6 +29,31 @@ def test_a_calendar_file_is_decoded_from_common_encodings(cli: Any, agent: Any, 
     result = cli("calendar", "set", "holidays", str(file))
     assert result.stdout == 'Saved calendar "holidays". Entries: 2. Last day: 2027-01-02.\n'
     assert agent.requests[-1].body == {"text": "2026-12-25 No\u00ebl\r\n"}
+
+
+def test_a_name_that_is_not_utf_8_is_sent_with_replacement_characters(cli: Any, agent: Any, tmp_path: Path) -> None:
+    file = tmp_path / "days.csv"
+    file.write_bytes("No\u00ebl;2026-12-25".encode("cp1252"))
+    agent.will_respond("PUT", "/v1/calendars/holidays", Reply(201, HOLIDAYS))
+    assert cli("calendar", "set", "holidays", str(file)).exit_code == 0
+    assert agent.requests[-1].body == {"text": "No\ufffdl;2026-12-25"}
+
+
+@pytest.mark.parametrize("content", ["2026-12-25".encode("utf-16-le"), b"PK\3\4\24\0"], ids=["utf-16", "xlsx"])
+def test_a_calendar_file_that_is_not_text_is_refused(cli: Any, agent: Any, tmp_path: Path, content: bytes) -> None:
+    file = tmp_path / "days"
+    file.write_bytes(content)
+    result = cli("calendar", "set", "holidays", str(file))
+    assert (result.exit_code, agent.requests) == (2, [])
+    assert '"CSV UTF-8"' in result.stderr
+
+
+@pytest.mark.parametrize("name", ["Moved from 2026-12-26", "to 2026-12-26", "31 Closed", "Closed, until 2 Jan"])
+def test_calendar_set_reads_what_calendar_show_prints_for_a_name_with_numbers(cli: Any, agent: Any, name: str) -> None:
+    days = [{"from": "2026-12-24", "to": "2026-12-24", "name": name}]
+    agent.will_respond("GET", "/v1/calendars/holidays", Reply(200, HOLIDAYS | {"days": days}))
+    printed = cli("calendar", "show", "holidays").stdout
+    assert json.loads(calendar_body(printed)) == [["2026-12-24", "2026-12-24", name]]
 
 
 def test_a_missing_calendar_file_is_an_error(cli: Any, agent: Any) -> None:
