@@ -71,5 +71,9 @@ SHELL_START_ERRORS = frozenset({126, 127})
 ENGINE_START_ERRORS = SHELL_START_ERRORS | {125, 128}
 """The exit codes with which a shell, and Docker or Podman, report that they cannot start a command."""
 
+REDIRECTED_WRITE = 47
+"""The exit code of an HTTP job whose write has failed at a redirect. It is not retried, because the server may have
+done the work. curl and the API scripts use this code for redirects too."""
+
 GATE_PORT = 8946
 """The default of `gate_port`, also used for a `join` address without a port."""

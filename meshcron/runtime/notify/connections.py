@@ -7,29 +7,28 @@ rebinding has no effect. A proxy resolves the name again, by its own rules.
 from __future__ import annotations
 
 import asyncio
-import base64
+import os
 import socket
 import ssl
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Sequence
+from contextlib import closing, suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import Any
-from urllib.parse import SplitResult, unquote, urlsplit
-from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
+from urllib.parse import SplitResult
 
 from tornado.httputil import HTTPInputError, parse_response_start_line
 from tornado.iostream import IOStream, StreamClosedError, UnsatisfiableReadError
-from tornado.netutil import Resolver
-from tornado.tcpclient import TCPClient
 
-from meshcron.errors import InvalidRequest
+from meshcron import http_urls
+from meshcron.connecting import Address, attempts
+from meshcron.http_urls import UnusableProxy, login_header, place, port_of
 from meshcron.runtime.notify import Undelivered, tls
-from meshcron.text.receivers import check_web_url
-from meshcron.text.values import WEB_PORTS
 from meshcron.tls import client_context
 
 LOOKUP_SECONDS = 3.0
 """The timeout for resolving a name that the proxy connects to. A network with a proxy often has no public DNS."""
+
+POLL_SECONDS = 0.02
+"""How often the attempts to connect are checked. Unlike a thread that waits for them, a task can be cancelled."""
 
 HEADER_BYTES_MAX = 64 * 1024
 
@@ -44,21 +43,18 @@ class _Forbidden(OSError):
         super().__init__(f"{address} is a loopback or link-local address; allow it with notify_local")
 
 
-class CheckedResolver(Resolver):
+class CheckedResolver:
     """A resolver that drops loopback, link-local, unspecified and multicast addresses."""
 
-    def initialize(self, listed: Collection[str]) -> None:
+    def __init__(self, listed: Collection[str]) -> None:
         """Set up the resolver. Addresses in the `listed` networks are allowed even if they would otherwise be
         dropped."""
         self._listed = [ip_network(network) for network in listed]
 
-    async def resolve(
-        self, host: str, port: int, family: socket.AddressFamily = socket.AF_UNSPEC
-    ) -> list[tuple[int, Any]]:
+    async def resolve(self, host: str, port: int) -> list[Address]:
         """Resolve a host to its allowed addresses. Raises OSError if there are none."""
-        loop = asyncio.get_running_loop()
-        found = await loop.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
-        allowed = [(int(kind), address) for kind, _, _, _, address in found if self._may_reach(str(address[0]))]
+        found = await _addresses(host, port)
+        allowed = [address for address in found if self._may_reach(str(address[4][0]))]
         if not allowed:
             raise _Forbidden(str(found[0][4][0]))
         return allowed
@@ -67,7 +63,7 @@ class CheckedResolver(Resolver):
         """Raise OSError if any known address of a host is forbidden, because a proxy may choose any of them."""
         with suppress(socket.gaierror, TimeoutError):
             async with asyncio.timeout(LOOKUP_SECONDS):
-                found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+                found = await _addresses(host, None)
             for *_, address in found:
                 if not self._may_reach(str(address[0])):
                     raise _Forbidden(str(address[0]))
@@ -82,38 +78,33 @@ class CheckedResolver(Resolver):
 
 def proxy_for(url: SplitResult) -> SplitResult | None:
     """Return the proxy that the agent's environment variables configure for a URL, if any. Raises Undelivered."""
-    proxies = getproxies_environment()
-    text = proxies.get(url.scheme, "")
-    if not text or proxy_bypass_environment(place(url), proxies) or _in_networks(url, proxies.get("no", "")):
-        return None
-    text = text if "://" in text else f"http://{text}"
-    with suppress(InvalidRequest):
-        check_web_url(text)
-        if (proxy := urlsplit(text)).scheme == "http":
-            return proxy
-    raise Undelivered(f"the agent's {url.scheme}_proxy is not an HTTP proxy; use http://HOST:PORT, or set no_proxy")
+    try:
+        return http_urls.proxy_for(url, os.environ)
+    except UnusableProxy as error:
+        raise Undelivered(f"the agent's {error}") from None
 
 
-def _in_networks(url: SplitResult, no_proxy: str) -> bool:
-    """Whether the URL's host is in one of the networks in `no_proxy`, such as `10.0.0.0/8`. urllib compares only
-    names."""
-    for entry in no_proxy.split(","):
-        with suppress(ValueError):
-            if ip_address(url.hostname or "") in ip_network(entry.strip(), strict=False):
-                return True
-    return False
+async def _addresses(host: str, port: int | None) -> Sequence[Address]:
+    return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+
+async def _stream_to(addresses: Sequence[Address]) -> IOStream:
+    with closing(attempts(addresses, 0)) as results:
+        while not (connection := next(results)):  # noqa: ASYNC110 - see POLL_SECONDS
+            await asyncio.sleep(POLL_SECONDS)
+    return IOStream(connection)
 
 
 async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver, ca: str) -> IOStream:
     """Open a connection to a URL's server, with TLS for https. Raises Undelivered, or one of FAILURES."""
-    host, port = url.hostname or "", url.port or WEB_PORTS[url.scheme]
+    host, port = url.hostname or "", port_of(url)
     context = await asyncio.to_thread(client_context, ca=ca) if url.scheme == "https" else None
     if proxy is None:
-        stream = await TCPClient(resolver).connect(host, port)
+        stream = await _stream_to(await resolver.resolve(host, port))
     else:
         await resolver.check_all(host)
         try:
-            stream = await TCPClient().connect(proxy.hostname or "", proxy.port or WEB_PORTS["http"])
+            stream = await _stream_to(await _addresses(proxy.hostname or "", port_of(proxy)))
         except FAILURES as error:
             raise Undelivered(explained(error, proxy, "the proxy ")) from None
     if context is None:
@@ -132,7 +123,7 @@ async def connect(url: SplitResult, proxy: SplitResult | None, resolver: Checked
 
 
 async def _open_tunnel(stream: IOStream, target: str, proxy: SplitResult) -> None:
-    headers = {"Host": target, **credentials(proxy, "Proxy-Authorization")}
+    headers = {"Host": target, **login_header(proxy, "Proxy-Authorization")}
     lines = [f"CONNECT {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
     await stream.write("\r\n".join(lines).encode())
     head = await stream.read_until_regex(rb"\r?\n\r?\n", max_bytes=HEADER_BYTES_MAX)
@@ -148,19 +139,6 @@ def proxy_refusal(proxy: SplitResult, status: int, target: str) -> Undelivered:
     """
     remedy = "check the proxy's login and rules, or set no_proxy"
     return Undelivered(f"the proxy {place(proxy)} returned {status} for {target}; {remedy}")
-
-
-def credentials(url: SplitResult, header: str) -> dict[str, str]:
-    """Convert the user and password in a URL into a Basic authentication header with the given name."""
-    if url.username is None:
-        return {}
-    pair = f"{unquote(url.username)}:{unquote(url.password or '')}"
-    return {header: f"Basic {base64.b64encode(pair.encode()).decode()}"}
-
-
-def place(url: SplitResult) -> str:
-    """Return a URL's host and port, for error messages. Its other parts may be secret."""
-    return url.netloc.rpartition("@")[2]
 
 
 def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:

@@ -14,8 +14,8 @@ from tornado.iostream import IOStream
 
 from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
+from meshcron.http_urls import basic_credentials, is_same_server, kept_on_https, login_header, place
 from meshcron.runtime.notify import Undelivered, connections, is_permanent_http, retry_after_us
-from meshcron.runtime.notify.connections import credentials, place
 from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted, secrets_of, url_secrets
 from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
@@ -75,10 +75,10 @@ class HttpClient:
     ) -> bytes:
         secrets, first = secrets_of(receiver), url
         for _ in range(REDIRECTS_MAX + 1):
-            login = credentials(url, "Authorization")
-            secrets += [*url_secrets(url.geturl()), *(value.split()[1] for value in login.values())]
-            own = dict(receiver.headers) if _is_same_server(first, url) else {}
-            response = await self._request(url, {**headers, **login, **own}, body, receiver.ca)
+            secrets += [*url_secrets(url.geturl()), basic_credentials(url)]
+            login = login_header(url)
+            own = login_header(first) | login | dict(receiver.headers) if is_same_server(first, url) else login
+            response = await self._request(url, {**headers, **own}, body, receiver.ca)
             if response.status not in REDIRECTS or "Location" not in response.headers:
                 break
             url = _redirected(url, response)
@@ -101,7 +101,7 @@ class HttpClient:
         all_headers.update(headers if body is None else {**headers, "Content-Length": str(len(body))})
         if proxy and url.scheme == "http":
             target = f"http://{place(url)}{target}"
-            all_headers.update(credentials(proxy, "Proxy-Authorization"))
+            all_headers.update(login_header(proxy, "Proxy-Authorization"))
         try:
             with closing(await connections.connect(url, proxy, self._resolver, ca)) as stream:
                 await _exchange(stream, target, all_headers, body, response)
@@ -125,27 +125,19 @@ async def _exchange(
     await connection.read_response(response)
 
 
-def _is_same_server(first: SplitResult, url: SplitResult) -> bool:
-    """Whether a redirect stays on the same server, so that the receiver's headers may be sent again.
-
-    A change from http to https on the default ports counts as the same server.
-    """
-    return (first.hostname, first.port) == (url.hostname, url.port)
-
-
 def _redirected(url: SplitResult, response: _Response) -> SplitResult:
     """Return the URL to which a redirect sends the request next. Raises Undelivered if it must not be followed.
 
     307 and 308 are followed, because they ask for the same body again. 301 and 302 are followed only if the path stays
-    the same. A redirect from https to http is never followed.
+    the same. A request never leaves https.
     """
     try:
         text = urljoin(url.geturl(), response.headers["Location"])
         check_web_url(text)
     except (InvalidRequest, ValueError):
         raise Undelivered(f"{place(url)} redirects to something that is not a web server") from None
-    target = urlsplit(text)
-    if url.scheme == "https" and target.scheme != "https":
+    target = kept_on_https(url, urlsplit(text), is_repeated=True)
+    if target is None:
         raise Undelivered(f"{place(url)} redirects to http, which would send the message unencrypted")
     has_moved = response.status != HTTPStatus.SEE_OTHER and target.path.rstrip("/") == url.path.rstrip("/")
     if not has_moved and response.status not in {HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT}:

@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 
 from meshcron.domain.notices import Receiver
 from meshcron.errors import MeshcronError
-from meshcron.runtime.notify import connections, mail, redaction, services
+from meshcron.http_urls import login_header, place
+from meshcron.runtime.notify import mail, redaction, services
 from meshcron.service.schema import bodies
 from meshcron.service.schema.receiver_form import receiver_of_body
 from meshcron.text import receivers
@@ -41,8 +42,8 @@ def check_receiver_request(data: bytes) -> bool:
 def _check_url(receiver: Receiver) -> None:
     url = urlsplit(receiver.to)
     url.hostname.encode("idna")  # as the resolver does
-    connections.place(url)
-    connections.credentials(url, "Authorization")
+    place(url)
+    login_header(url)
     services.confirming_url(receiver.to)
     has_secret = SECRET in f"{url.password} {url.path} {url.query}"
     if has_secret and SECRET not in url.netloc.rpartition("@")[2]:

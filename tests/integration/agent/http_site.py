@@ -14,8 +14,9 @@ from tests.integration.runtime.http_paths import path_of
 
 class Site(BaseHTTPRequestHandler):
     """A test web server. `/STATUS?LOCATION` responds with that status and location, `/hang` never responds, `/short`
-    sends a truncated body, `/held` waits for the server's `release`, and `/echo` returns the request. All other paths
-    return 200. If the server `traces`, its `paths` say how each request was sent (http_paths.py)."""
+    sends a truncated body, `/held` waits for the server's `release`, `/private` redirects to a sign-in page, and
+    `/echo` returns the request. All other paths return 200. If the server `traces`, its `paths` say how each request
+    was sent (http_paths.py)."""
 
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -28,6 +29,8 @@ class Site(BaseHTTPRequestHandler):
             return
         if path == "held":
             self.server.release.wait()
+        if path == "private":
+            path, location = "302", "/login?next=/private"
         self.send_response(int(path) if path.isdigit() else 200)
         self.send_header("Location", location or self.path)
         content = " ".join(self.server.asked[-1]).encode() if path.startswith("echo") else b"done"

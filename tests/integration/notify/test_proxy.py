@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,28 +10,17 @@ from typing import Any
 import pytest
 
 from meshcron.domain.notices import Receiver
-from tests.integration.notify.loopback import Hook, certified, wait_until
+from tests.integration.notify.loopback import Hook, certified
 from tests.integration.notify.messages import attempt, send
 from tests.ports import free_port
-from tests.programs import required
+from tests.tinyproxy import tinyproxy
 
 
 @pytest.fixture(scope="module")
 def proxy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a proxy that requires the login `me:right`."""
-    port, config = free_port(), tmp_path_factory.mktemp("proxy") / "tinyproxy.conf"
-    config.write_text(f"Listen 127.0.0.1\nPort {port}\nBasicAuth me right\nTimeout 60\n")
-
-    def is_listening() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with subprocess.Popen([required("tinyproxy"), "-d", "-c", config], stdout=subprocess.DEVNULL) as process:
-        try:
-            wait_until(is_listening)
-            yield f"127.0.0.1:{port}"
-        finally:
-            process.kill()
+    with tinyproxy(tmp_path_factory.mktemp("proxy")) as address:
+        yield address
 
 
 def to(url: str) -> Receiver:

@@ -37,9 +37,12 @@ GREETING_BYTES_MAX = 64 * 1024
 PACKAGE = Path(__file__).parents[3]
 
 SOURCES = (
+    "connecting.py",
+    "http_urls.py",
     "tls.py",
+    "domain/constants.py",
     "runtime/processes/mask_output.py",
-    *(f"runtime/processes/http_{name}.py" for name in ("connections", "context", "request", "variables")),
+    *(f"runtime/processes/http_{name}.py" for name in ("connections", "context", "redirects", "request", "variables")),
     *(f"runtime/processes/sender/{name}.py" for name in ("program", "request", "searches")),
 )
 """The sender's code, relative to PACKAGE."""
