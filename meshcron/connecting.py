@@ -1,16 +1,20 @@
 """How HTTP jobs, webhooks and the command line open a TCP connection.
 
-Every command and the program of an HTTP job import this module, so it uses only what `http.client` has loaded.
+Every command and the program of an HTTP job import this module, so it uses only what they load anyway.
 """
+
+from __future__ import annotations
 
 import os
 import selectors
 import socket
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, closing, suppress
-from http.client import HTTPConnection
 from time import monotonic  # noqa: TID251 - no event loop runs in a command
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:  # the command line loads it later, without ssl
+    from http.client import HTTPConnection
 
 Address = tuple[int, int, int, str, Any]
 """A result of `socket.getaddrinfo`."""
