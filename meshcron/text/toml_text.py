@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+from collections.abc import Callable
 from typing import Any
 
 VALUES_MAX = 1_000_000
@@ -22,7 +23,7 @@ It is checked before parsing, because tomllib needs quadratic memory for such a 
 """
 
 
-def read(text: str) -> dict[str, Any]:
+def read(text: str, parse_float: Callable[[str], float] = float) -> dict[str, Any]:
     """Parse TOML text. Raises ValueError, with the line number if it is known."""
     if text.count(",") + text.count("\n") > VALUES_MAX:
         raise ValueError("there are too many values")
@@ -30,7 +31,7 @@ def read(text: str) -> dict[str, Any]:
         line = text.count("\n", 0, key.end()) + 1
         raise ValueError(f"{TOO_DEEP} at line {line}")
     try:
-        table = tomllib.loads(text)
+        table = tomllib.loads(text, parse_float=parse_float)
     except RecursionError:
         raise ValueError(TOO_DEEP) from None
     level: list[Any] = [table]

@@ -40,13 +40,14 @@ WITH_HINTS = {"hints": "true"}
 """The query of a write that a user has typed."""
 
 
-def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> None:
+def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "", *, suggests_options: bool = True) -> None:
     """Print when the stored job runs, in which time zone, and where.
 
     `holds_from` is the first tick to which a change applies. Ticks that are already armed run unchanged.
+    `suggests_options` is false for a job from a file, to which the options of `add` do not apply.
     """
     if is_monitor(job):
-        print_monitor(screen, verb, job, screen.line)
+        print_monitor(screen, verb, job, screen.line, suggests_options=suggests_options)
         return
     if job.get("parent_jobs") and job["schedule"] == MANUALLY:
         screen.line(f'{verb} job "{job["name"]}": {when_it_runs(job)}')
@@ -54,11 +55,11 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
     else:
         option = "--on NAME" if job.get("standalone") else "--one"
         place = _machines(job)
-        if place == ALL_MACHINES:
+        if place == ALL_MACHINES and suggests_options:
             place += f" (use {option} for a single machine)"
         state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
         since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
-        screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
+        screen.line(f'{verb} job "{job["name"]}": {_when(screen, job, suggests_options=suggests_options)}')
         screen.line(f"Runs on {place}, {state}{since}")
         _print_standalone(screen, job)
     if "pairing" in job:
@@ -78,12 +79,14 @@ def _print_standalone(screen: Screen, job: Job) -> None:
             screen.line(f"{job['name']}: {note_text(screen, note)}")
 
 
-def print_monitor(screen: Screen, verb: str, job: Job, show: Callable[[str], None]) -> None:
+def print_monitor(
+    screen: Screen, verb: str, job: Job, show: Callable[[str], None], *, suggests_options: bool = True
+) -> None:
     """Print with `show` when a stored monitor expects pings."""
     if job["next"] == NEVER:
         show(f'{verb} monitor "{job["name"]}": {"disabled" if job["disabled"] else "no ping is expected"}')
         return
-    show(f'{verb} monitor "{job["name"]}": {_when(screen, job)}')
+    show(f'{verb} monitor "{job["name"]}": {_when(screen, job, suggests_options=suggests_options)}')
     show(f"Expects the next ping at {screen.when(job['next'])}, with a grace time of {grace(job)}")
 
 
@@ -111,7 +114,7 @@ def _machines(job: Job) -> str:
     return machines if tags == {OS_TAG: "linux"} else f"{machines} with {pairs(tags)}"  # --one adds that tag
 
 
-def _when(screen: Screen, job: Job) -> str:
+def _when(screen: Screen, job: Job, *, suggests_options: bool) -> str:
     """Describe the schedule. If the user chose no time zone, suggest --tz with the local one."""
     try:
         schedule = parse_job(job)
@@ -120,7 +123,7 @@ def _when(screen: Screen, job: Job) -> str:
     message = spoken(schedule, screen.now_us)
     here = local_zone(os.environ) or "ZONE"
     not_requested = not job["timezone"] and schedule.timezone == DEFAULT_TIMEZONE and "TZ=" not in job["schedule"]
-    if not_requested and shows_local_time(schedule, screen.now_us):
+    if suggests_options and not_requested and shows_local_time(schedule, screen.now_us):
         message += f"; for local time add --tz {here}"
     return message
 

@@ -67,7 +67,8 @@ def entry_of(record: Record) -> AuditEntry:
     old, new = (compact(job) if job else {} for job in (record.old, record.new))
     fields = {key: [old.get(key), new.get(key)] for key in old | new if key != "name" and old.get(key) != new.get(key)}
     action, name = note.action, note.name
-    if not fields and record.new and SEEN in (record.new.metadata or {}):
+    was_seen, seen = ((job.metadata or {}).get(SEEN) if job else None for job in (record.old, record.new))
+    if not fields and seen not in {None, was_seen}:
         action = "job.seen"
     if name.startswith(DATA_KEY):
         action, name = action.replace("secret", "secrets_key"), ""

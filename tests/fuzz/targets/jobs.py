@@ -78,7 +78,7 @@ def check_job_file(data: bytes) -> bool:
     has_valid_job = False
     for name in ("jobs.yaml", "jobs.json", "jobs.toml"):
         try:
-            jobs = job_files.parse(name, data, warn=lambda _: None)
+            jobs = job_files.parse(name, data)
         except job_files.FileError:
             continue
         for job in jobs:

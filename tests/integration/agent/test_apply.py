@@ -52,7 +52,8 @@ def test_export_and_apply_copy_every_job_field_to_an_empty_cluster(agent: RealAg
     monitor = {"name": "router", "schedule": "@daily", "executor": "monitor", "grace": "5m"}
     alone = {"name": "snapshot", "schedule": "@yearly; 0 3 1 7 *", "command": "true", "standalone": True}
     inside = {"name": "dump", "schedule": "@yearly", "command": "true", "container": "db", "pipe_to": "gzip"}
-    inside |= {"tags": {"meshcron.host": "nas"}, "retry_on": "other"}
+    inside |= {"tags": {"meshcron.host": "nas"}}
+    plain |= {"retry_on": "other"}
     for summary in ("5 created\n", "5 unchanged\n"):
         assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor, alone, inside])).endswith(
             summary
@@ -70,6 +71,28 @@ def test_export_and_apply_copy_every_job_field_to_an_empty_cluster(agent: RealAg
         assert cli(other, "export") == saved
     finally:
         other.stop()
+
+
+def test_apply_prints_the_machines_and_the_local_time_of_each_new_job(agent: RealAgent) -> None:
+    cli(agent, "apply", "-", given="{name: old, schedule: '@daily', command: x}")
+    nightly = {"schedule": "0 3 * * *", "starts_at": "2090-01-01T00:00:00Z"}
+    jobs = [
+        {"name": "old", "schedule": "@daily", "command": "changed"},
+        {"name": "all", "command": "x"} | nightly,
+        {"name": "db", "command": "x", "tags": {"role": "db"}, "timezone": "Asia/Tokyo"} | nightly,
+        {"name": "router", "schedule": "0 3 * * *", "executor": "monitor"},
+    ]
+    variables = {"MESHCRON_DATA_DIR": str(agent.directory), "TZ": "Asia/Tokyo"}
+    output = meshcron("apply", "-", stdin=json.dumps(jobs), **variables).stdout
+    lines = [line.partition(" (in ")[0] for line in output.splitlines()]
+    assert lines[-7:-2] == [
+        'Added job "all": daily at 03:00 UTC, 12:00 here',
+        "Runs on all machines, next 2090-01-01 12:00:00",
+        'Added job "db": daily at 03:00 Asia/Tokyo',
+        "Runs on machines with role=db, next 2090-01-02 03:00:00",
+        'Added monitor "router": daily at 03:00 UTC, 12:00 here',
+    ]
+    assert output.count("Added") == 3
 
 
 def test_an_interrupted_apply_of_5000_jobs_can_be_repeated(agent: RealAgent, tmp_path: Path) -> None:

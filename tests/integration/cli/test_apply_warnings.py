@@ -25,27 +25,7 @@ def apply(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
         return [line.removeprefix("warning: ") for line in lines if line.startswith("warning: ")]
 
     yield run
-    run("", "--prune", "--yes")
-
-
-@pytest.mark.parametrize(
-    ("text", "line", "lost"),
-    [
-        ("command: ./notify --channel #ops\n", 3, "#ops"),
-        ("command: grüße\n  --to #ops now\n", 4, "#ops now"),
-        ("command: x\nenv:\n  COLOR: #ff0000\n", 5, "#ff0000"),
-        ("command: x\ndisplayname: Report  #2\n", 4, "#2"),
-    ],
-)
-def test_apply_warns_when_a_yaml_comment_truncates_a_value(apply: Apply, text: str, line: int, lost: str) -> None:
-    [warning] = apply(HEAD + text, "--dry-run")
-    assert warning.startswith(f"f.yaml:{line}: {lost!r} is a comment")
-
-
-def test_intentional_yaml_comments_get_no_warning(apply: Apply) -> None:
-    text = "#top\ncommand: echo a#b # why\nowner: 'a #b' #c\nretries: 3 #few\n"
-    text += "env: #ours\n  A: b\npayload: |\n  a #b\n#end\n"
-    assert apply(HEAD + text) == []
+    run("jobs: []", "--prune", "--yes")
 
 
 @pytest.mark.parametrize(
@@ -54,7 +34,7 @@ def test_intentional_yaml_comments_get_no_warning(apply: Apply) -> None:
         ("command: x\ntags:\n  role: wbe:2\n", "f.yaml:4: a: no agent has role=wbe, .*Try: tags: {role: .web:2.}"),
         ("command: x\nenv:\n  CRON_TZ: UTC\n", "f.yaml:5: a: CRON_TZ has no special meaning"),
         ("command: date +\\%F\n", "f.yaml:3: .*is a crontab escape"),
-        ("executor_config:\n  command: x\n  comand: y\n", "f.yaml:3: a: executor_config.comand has no effect"),
+        ("executor_config:\n  command: x\n  debug: y\n", "f.yaml:3: a: executor_config.debug has no effect"),
     ],
 )
 def test_apply_gives_the_same_warnings_as_add(apply: Apply, text: str, expected: str) -> None:

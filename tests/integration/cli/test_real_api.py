@@ -232,7 +232,7 @@ def test_the_prune_option_of_apply_keeps_and_lists_jobs_that_were_created_in_oth
     warnings = cli("apply", str(file), "--prune", "--dry-run", "--source", "exported").stderr
     quiet = cli("apply", str(file), "--dry-run").stderr
     cli("rm", "p-added", "p-stays", "p-imported", "p-other")
-    kept = warnings.partition("apply did not create them: ")[2].partition(". ")[0].split(", ")
+    kept = warnings.partition("apply does not own them: ")[2].partition(". ")[0].split(", ")
     assert ([name for name in kept if name.startswith("p-")], "keeps" in quiet) == (["p-added", "p-imported"], False)
 
 

@@ -68,17 +68,77 @@ def test_one_invalid_job_prevents_the_whole_apply(admin: Client, cluster: FakeCl
     assert not cluster.views
 
 
-def test_apply_prunes_only_the_jobs_that_it_created_from_the_same_source(admin: Client, cluster: FakeCluster) -> None:
-    """Each `apply` request has a `source` name, which is stored with the jobs that it creates. Pruning deletes only
-    jobs with that source. Jobs that were created by hand or from another source are kept."""
+def test_apply_prunes_only_the_jobs_that_its_source_owns(admin: Client, cluster: FakeCluster) -> None:
+    """Jobs that were never in its files are kept, and so are those of another source."""
     cluster.add_job("by-hand")
-    applied(admin, BACKUP, CHECK, {"name": "by-hand", "schedule": "@daily", "command": "new"})
-    applied(admin, {"name": "theirs", "schedule": "@daily", "command": "x"}, source="theirs")
-    made = admin("GET", "/v1/export?source=files").json
-    assert [job["name"] for job in made] == ["backup", "check"]
-    assert "metadata" not in made[0]
+    theirs = {"name": "theirs", "schedule": "@daily", "command": "x"}
+    applied(admin, theirs, source="theirs")
+    applied(admin, BACKUP, CHECK, theirs)
+    assert admin("GET", "/v1/export?source=files").json == [BACKUP, CHECK]
     applied(admin, prune=["backup", "check", "by-hand", "theirs", "nobody"])
     assert sorted(cluster.views) == ["by-hand", "theirs"]
+
+
+@pytest.mark.parametrize("command", ["x", "changed"])
+@pytest.mark.parametrize(
+    ("first", "second", "owner"),
+    [("", "a", "a"), ("crontab", "a", "a"), ("rollback", "a", "a"), ("a", "b", "a"), ("", "rollback", "")],
+)
+def test_files_adopt_a_job_that_no_other_files_own(
+    admin: Client, first: str, second: str, owner: str, command: str
+) -> None:
+    applied(admin, BACKUP, source=first)
+    job = BACKUP | {"command": command}
+    [change] = admin("POST", "/v1/apply", {"jobs": [job], "source": second}).json["changes"]
+    assert change.get("adopted", False) == (owner == second)
+    assert admin("GET", f"/v1/export?source={owner}").json == [job]
+
+
+@pytest.mark.parametrize(
+    ("wrong", "field"),
+    [
+        ({"tags": {"role": None}}, "tags.role"),
+        ({"env": {"HOME": None}}, "env.HOME"),
+        ({"secrets": {"KEY": None}}, "secrets.KEY"),
+        ({"executor_config": {"headers": {"Accept": None}}}, "executor_config.headers.Accept"),
+        ({"executor": "http", "executor_config": {"metod": "POST"}}, "executor_config.metod"),
+        ({"executor": "http", "executor_config": {"expectcode": "204"}}, "executor_config.expectcode"),
+        ({"executor_config": {"CWD": "/srv"}}, "executor_config.CWD"),
+        ({"waits_for": ["other"]}, "waits_for"),
+        ({"status": "disabled"}, "status"),
+        ({"command": "# nightly dump\n"}, "command"),
+        ({"only_if": " # a\n\n# b"}, "only_if"),
+    ],
+)
+def test_apply_refuses_what_would_have_no_effect(admin: Client, wrong: dict[str, Any], field: str) -> None:
+    assert admin("POST", "/v1/apply", {"jobs": [BACKUP | wrong]}).json["error"]["field"] == f"jobs.0.{field}"
+
+
+def test_an_imported_job_keeps_the_unknown_members_of_its_executor_config(admin: Client) -> None:
+    job = BACKUP | {"executor_config": {"memory_limit": "50MB"}}
+    assert applied(admin, job, source="dkron") == {"backup": "create"}
+    assert applied(admin, job) == {"backup": "same"}
+    assert applied(admin, BACKUP | {"executor_config": {"debug": "true"}}) == {"backup": "change"}
+
+
+def test_a_saved_response_can_be_applied(admin: Client) -> None:
+    applied(admin, BACKUP, CHECK)
+    assert applied(admin, *admin("GET", "/v1/jobs").json) == {"backup": "same", "check": "same"}
+
+
+def test_only_a_patch_takes_null_for_a_tag(admin: Client) -> None:
+    assert admin("POST", "/v1/jobs", BACKUP | {"tags": {"role": None}}).json["error"]["field"] == "tags.role"
+    applied(admin, BACKUP | {"tags": {"role": "db"}})
+    assert admin("PATCH", "/v1/jobs/backup", {"tags": {"role": None}}).json["tags"] == {}
+
+
+def test_a_stored_command_that_is_only_a_comment_stays_editable(admin: Client, cluster: FakeCluster) -> None:
+    cluster.add_job("a", command="# later")
+    assert admin("PATCH", "/v1/jobs/a", {"retries": 1}).status == 200
+    assert applied(admin, *admin("GET", "/v1/export").json) == {"a": "same"}
+    saved = admin("GET", "/v1/jobs").json
+    admin("DELETE", "/v1/jobs/a")
+    assert admin("POST", "/v1/restore", saved).status == 200
 
 
 def test_a_job_that_apply_created_keeps_its_source_name_when_it_is_edited(admin: Client) -> None:
@@ -166,4 +226,4 @@ def test_changing_a_job_of_another_source_gives_a_warning(
         [change] = admin("POST", "/v1/apply", {"jobs": [job], "source": second, "dry_run": dry_run}).json["changes"]
         texts = [one.partition(",")[0] for one in change.get("warnings", ())]
         assert texts == ['this replaces a job of the source "a"'] * warns
-    assert admin("GET", f"/v1/export?source={first}").json == [job]
+    assert admin("GET", "/v1/export").json == [job]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from meshcron.cli.files.apply import _yaml
-from meshcron.cli.files.job_files import FileError, parse, read_jobs
+from meshcron.cli.files.job_files import FileError, parse, read_files
 from meshcron.text import yaml_text, yaml_writer
 
 JOB = {"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}
@@ -127,9 +128,7 @@ def test_the_line_number_of_each_field_in_a_job_file_is_known(file: str) -> None
 
 
 def test_a_job_file_that_is_not_utf_8_is_refused() -> None:
-    with pytest.raises(FileError, match=r"is saved as UTF-16\. Save it as UTF-8"):
-        parse("f.yaml", YAML.encode("utf-16"))
-    with pytest.raises(FileError, match=r"f\.yaml:6: is not UTF-8\. Save it as UTF-8"):
+    with pytest.raises(FileError, match=r"f\.yaml: is not UTF-8 in line 6\. Save it as UTF-8"):
         parse("f.yaml", YAML.replace("db", "büro").encode("latin-1"))
 
 
@@ -145,9 +144,132 @@ def test_a_directory_of_job_files_is_read_recursively_in_name_order(tmp_path: Pa
     (tmp_path / ".git").mkdir()
     for file, name in (("b/1.yml", "one"), ("a.json", "two"), (".git/x.yaml", "three"), ("README.md", "four")):
         (tmp_path / file).write_text(f'{{"name": "{name}"}}')
-    assert [job.body["name"] for job in read_jobs([str(tmp_path)])] == ["two", "one"]
+    assert [job.body["name"] for job in read_files([str(tmp_path)]).jobs] == ["two", "one"]
     with pytest.raises(FileError, match="cannot be read: No such file"):
-        read_jobs([str(tmp_path / "none.yaml")])
+        read_files([str(tmp_path / "none.yaml")])
+
+
+@pytest.fixture
+def directory(tmp_path: Path) -> Path:
+    (tmp_path / "jobs").mkdir()
+    (tmp_path / "jobs" / "a.yaml").write_text("name: a\n")
+    return tmp_path / "jobs"
+
+
+def names(directory: Path, *, prune: bool = False) -> list[str]:
+    return [job.body["name"] for job in read_files([str(directory)], prune=prune).jobs]
+
+
+def test_links_to_directories_and_files_are_followed(directory: Path, tmp_path: Path) -> None:
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "text").write_text("name: b\n")
+    (tmp_path / "shared" / "b.yaml").symlink_to("../text")
+    (directory / "db").symlink_to("../shared")
+    assert names(directory) == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("name", "target", "error"),
+    [
+        ("db", "gone", "db: cannot be read: No such file"),
+        ("db.yaml", "gone", "db.yaml: cannot be read: No such file"),
+        ("db", "db", "db: cannot be read"),
+        ("db", ".", "db: is a link to a directory that contains it"),
+        ("db.yaml", os.devnull, "db.yaml: is not a regular file"),
+    ],
+)
+def test_a_link_that_leads_to_no_jobs_is_an_error(directory: Path, name: str, target: str, error: str) -> None:
+    (directory / name).symlink_to(target)
+    with pytest.raises(FileError, match=error):
+        names(directory)
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        *(("b.yaml", text) for text in ("", "# generated\n", "---\n", "jobs:\n", "null\n", "\ufeff\r\n")),
+        *(("b.json", text) for text in ("", "null", "[]", '{"jobs": null}')),
+        *(("b.toml", text) for text in ("", "[jobs]\n")),
+    ],
+)
+def test_an_empty_file_is_an_error_only_with_prune(directory: Path, file: str, text: str) -> None:
+    (directory / file).write_text(text)
+    assert names(directory) == ["a"]
+    with pytest.raises(FileError, match=f"{file}: has no jobs"):
+        names(directory, prune=True)
+
+
+def test_an_empty_directory_is_an_error_only_with_prune(directory: Path) -> None:
+    (directory / "db").mkdir()
+    assert names(directory) == ["a"]
+    with pytest.raises(FileError, match="db: is an empty directory"):
+        names(directory, prune=True)
+    for file, text in (("b.yaml", "jobs: []"), ("b.json", '{"jobs": []}'), ("b.toml", "jobs = []")):
+        (directory / "db" / file).write_text(text)
+    assert names(directory, prune=True) == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("tags: {role: }", "2: the key 'role' has no value"),
+        ("tags: {role=db}", "2: the key 'role=db' has no value"),
+        ("tags:", "2: the key 'tags' has no value"),
+        ("container: # to do\ncommand: x", "2: the key 'container' has no value"),
+        ("env:\n  A: b\n  TARGET:", "4: the key 'TARGET' has no value"),
+        ("command: ./notify --channel #ops", "2: '#ops' is a comment"),
+        ("command: grüße\n  --to #ops now", "3: '#ops now' is a comment"),
+        ("env:\n  COLOR: #ff0000", "3: '#ff0000' is a comment"),
+        ("displayname: Report  #2", "2: '#2' is a comment"),
+        ("command: >\n  # nightly\n  dump", "2: YAML joins these lines, so the comment '# nightly dump' includes"),
+        ("command: >-\n  mount;\n  # then\n  dump\n\n  sync", "2: YAML joins these lines"),
+        ("command: >\n  dump 'a' # all\n  --fast", "2: YAML joins these lines"),
+        ("command: >\n  #!/bin/sh\n  dump", "2: YAML joins these lines"),
+        ("only_if: >\n  # mounted?\n  test -d /b", "2: YAML joins these lines"),
+        ('command: "mount;\n  # then\n  dump"', "2: YAML joins these lines"),
+        ("payload: !!binary aGk=", "2: an unquoted value cannot begin with '!'"),
+    ],
+)
+def test_yaml_that_would_lose_a_value_is_refused(text: str, error: str) -> None:
+    with pytest.raises(FileError, match=f"f.yaml:{error}"):
+        parse("f.yaml", f"name: a\n{text}\n".encode())
+
+
+@pytest.mark.parametrize(
+    ("text", "command"),
+    [
+        (">\n  dump\n  --all # last  ", "dump --all # last  \n"),
+        (">\n  # nightly\n\n  dump", "# nightly\ndump\n"),
+        (">\n  echo 'a #b' \"c #d\" $# a#b\n  e", "echo 'a #b' \"c #d\" $# a#b e\n"),
+        ("|\n  # nightly\n  dump #all\n#end", "# nightly\ndump #all\n"),
+        ("echo a#b # why", "echo a#b"),
+        ('"# a\\ndump # b"', "# a\ndump # b"),
+        ("'dump\n  --all # last'", "dump --all # last"),
+        ("'a #b' #c\nretries: 3 #few\nenv: #ours\n  A: b\ntimeout: null", "a #b"),
+    ],
+)
+def test_a_comment_that_swallows_nothing_is_accepted(text: str, command: str) -> None:
+    assert bodies("f.yaml", f"name: a\ncommand: {text}\n")[0]["command"] == command
+
+
+def test_a_job_with_two_names_is_refused() -> None:
+    with pytest.raises(FileError, match=r"f\.yaml:3: the job has two names, 'a' and 'b'"):
+        bodies("f.yaml", "jobs:\n  a:\n    name: b\n")
+
+
+def test_a_single_job_may_stand_under_the_key_jobs() -> None:
+    assert bodies("f.yaml", "x-unused:\njobs:\n  name: a\n") == [{"name": "a"}]
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("f.json", '{"name": "a", "timeout": 1.50, "env": {"V": 1.10}}'),
+        ("f.toml", 'name = "a"\ntimeout = 1.50\nenv.V = 1.10'),
+    ],
+)
+def test_a_variable_keeps_the_digits_of_a_fraction(file: str, text: str) -> None:
+    assert bodies(file, text) == [{"name": "a", "timeout": 1.5, "env": {"V": "1.10"}}]
 
 
 texts = st.text(st.characters(exclude_categories=["Cs", "Cc", "Cn"], include_characters="\n\t"), max_size=60)

@@ -35,7 +35,7 @@ def test_the_job_form_keeps_its_input_fields_and_its_yaml_editor_in_sync(admin: 
 
 
 def test_a_pasted_export_creates_the_job(admin: Browser, cluster: FakeCluster) -> None:
-    text = "jobs:\n- {name: a, schedule: '@daily', command: x, shell: false}"
+    text = "x-exported: 6676aa4c10\njobs:\n- {name: a, schedule: '@daily', command: x, shell: false}"
     assert admin.post("/ui/new", **new_form(admin) | {"yaml": text}).status == 303
     assert cluster.views["a"].job == job_form({"name": "a", "schedule": "@daily", "command": "x", "shell": False})
 
@@ -50,6 +50,8 @@ def test_every_job_field_survives_a_yaml_round_trip() -> None:
     [
         ("name: a\ntiemout: 1h", "Line 2: tiemout: is not a key of a job"),
         ("name: a\nschedule: @daily", "Line 2: is not YAML"),
+        ("name: a\ntags: {role: }", "Line 2: the key 'role' has no value"),
+        ("name: a\nenv: {A: null}", "Line 2: env.A: has no value"),
         ("name: b", "use meshcron rename"),
         ("- a\n- b", "The text must contain exactly one job"),
     ],
