@@ -14,6 +14,9 @@ EXEC = "job-exec"
 KEYS = frozenset({"schedule", "command", "container", "user", "working-dir", "environment", "no-overlap"})
 """The only keys that are imported. Images can carry labels, so no key may give a job privileges on the host."""
 
+OFF_BY_DEFAULT = frozenset({"tty", "privileged"})
+"""Other keys, whose value `false` changes nothing."""
+
 CONTAINER_USER = "default"
 """The value of `user` with which the fork netresearch/ofelia selects the container's own user."""
 
@@ -45,14 +48,21 @@ class Labelled(NamedTuple):
         """The container in which the command is meant to run."""
         return self.values.get("container") or self.container
 
+    @property
+    def unsupported(self) -> list[str]:
+        """The keys that have an effect in Ofelia, or are mistyped, and cannot be imported."""
+        unused = {key for key in OFF_BY_DEFAULT if self.values.get(key, "").lower() in FALSE}
+        return sorted(self.values.keys() - KEYS - unused)
+
 
 def labelled_jobs(container: str, labels: Mapping[str, str]) -> list[Labelled]:
     """The jobs of all kinds, sorted. Like Ofelia, this ignores a container without `ofelia.enabled=true`."""
     jobs: dict[tuple[str, str], dict[str, str]] = {}
     for label, value in sorted(labels.items()) if labels.get("ofelia.enabled") == "true" else ():
         match label.split("."):
-            case ["ofelia", kind, name, key, *_] if kind.startswith("job-"):
-                jobs.setdefault((kind, name), {})[key.lower()] = value
+            case ["ofelia", kind, name, *parts] if kind.startswith("job-"):
+                values, key = jobs.setdefault((kind, name), {}), ".".join(parts).lower()
+                values[key if key and key not in values else label] = value  # a whole label is an unknown key
     return [Labelled(container, kind, name, values) for (kind, name), values in jobs.items()]
 
 

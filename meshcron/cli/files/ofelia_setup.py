@@ -5,6 +5,7 @@ Ofelia 0.3, Ofelia 0.4 and the fork netresearch/ofelia read the same labels diff
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
@@ -21,6 +22,8 @@ PREREQUISITE_KEYS = frozenset({"depends-on", "env-file", "env-from"})
 
 FORK_KEYS = PREREQUISITE_KEYS | {"working-dir", "on-success", "on-failure"}
 """Keys of a job that only the fork reads."""
+
+KNOWN_LABEL = re.compile(r"ofelia\.(?:enabled|service|job-[^.]*\..*)")
 
 SOCKETS = frozenset({"docker.sock", "podman.sock"})
 ZONE_FILES = ("/etc/localtime", "/usr/share/zoneinfo/")
@@ -62,11 +65,12 @@ class Setup:
         return zone
 
     def settings(self) -> list[str]:
-        """The labels that configure Ofelia itself, such as its alerts. Their values may be secrets."""
-        labels = {label for scheduler in self.schedulers for label in scheduler.labels if label.startswith("ofelia.")}
-        return sorted(
-            label for label in labels - {"ofelia.enabled", "ofelia.service"} if not label.startswith("ofelia.job-")
-        )
+        """The labels for Ofelia that belong to no job, such as its alerts, or a typo. Their values may be secrets."""
+        enabled = [
+            container for container in self.containers.values() if container.labels.get("ofelia.enabled") == "true"
+        ]
+        labels = {label for container in (*self.schedulers, *enabled) for label in container.labels}
+        return sorted(label for label in labels if label.startswith("ofelia.") and not KNOWN_LABEL.fullmatch(label))
 
     def readings(self, schedule: str) -> dict[str, str]:
         """Each meaning that a schedule may have had, by the versions that read it so; by "" if there is only one."""
@@ -87,6 +91,8 @@ class Setup:
             yield f"working-dir and user={CONTAINER_USER} are features of {FORK}, but {ORIGINAL} is running"
         if keys := sorted(PREREQUISITE_KEYS & job.values.keys()):
             yield f"it needs {', '.join(keys)}. Use --parent for a dependency, and --env or --secret for variables"
+        if keys := [key for key in job.unsupported if key not in PREREQUISITE_KEYS]:
+            yield f"these labels cannot be imported: {', '.join(keys)}"
         if not job.values.get("user") and (why := self._why_user_is_unknown()):
             yield f"its user is unknown: {why}. Check --user"
 
@@ -106,6 +112,8 @@ class Setup:
         if self._forks and not self._only_forks:
             return f"{FORK} uses nobody, and the other Ofelia on this machine may use root"
         for fork in self._forks:
+            if "ofelia.default-user" in fork.labels:
+                return f"{fork.name} has the label ofelia.default-user"
             if FORK not in fork.image or "org.opencontainers.image.vendor" not in fork.labels:
                 return f"{FORK} uses nobody, but {fork.name} has an old or modified image"
             if any(

@@ -49,7 +49,7 @@ class Cluster:
 @pytest.fixture
 def cluster(cli: Cli, tmp_path: Path) -> Iterator[Cluster]:  # noqa: F811
     yield Cluster(cli, tmp_path / "jobs.json")
-    (tmp_path / "none.yaml").write_text("")
+    (tmp_path / "none.yaml").write_text("jobs: []")
     for source in ("dkron", "files"):
         cli("apply", str(tmp_path / "none.yaml"), "--prune", "--yes", "--source", source)
 
@@ -74,7 +74,7 @@ def test_the_printed_command_enables_only_jobs_that_were_enabled_in_dkron(cluste
     already had."""
     add_existing_job(cluster, "own")
     names = {"-dash", *(f"job{number}" for number in range(count))}
-    output = cluster.import_([job("off", disabled=True), job("own"), *map(job, names)])
+    output = cluster.import_([job("off", disabled=True), job("own"), *map(job, names)], code=2)
     assert cluster.enabled_by(output) == names
 
 
@@ -132,6 +132,33 @@ def test_an_unsupported_job_is_skipped_with_its_descendants(cluster: Cluster) ->
     assert cluster.enabled_by(output) == cluster.jobs().keys() == {"good"}
     assert "queue: executor: 'kafka' is not known" in output
     assert "not imported: child, last, queue" in output
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"Tags": {"role": "db"}}, "Tags: is not a key of a job and has no effect; did you mean tags?"),
+        ({"Disabled": True}, "did you mean disabled?"),
+        ({"environment_variables": ["A=1"]}, "environment_variables: is not a key"),
+        ({"tags": {"role": None}}, "tags.role: has no value"),
+        ({"disabled": "false"}, "disabled: must be true or false"),
+    ],
+)
+def test_a_job_with_a_key_that_would_be_lost_is_skipped(cluster: Cluster, fields: dict[str, Any], error: str) -> None:
+    assert error in cluster.import_([job("bad", **fields), job("good")], code=2)
+    assert cluster.jobs().keys() == {"good"}
+
+
+def test_a_field_that_only_meshcron_has_is_imported(cluster: Cluster) -> None:
+    cluster.import_({"name": "a", "schedule": "@every 1h", "command": "x", "lock": "db"})
+    assert cluster.jobs()["a"]["lock"] == "db"
+
+
+def test_a_name_or_a_key_that_appears_twice_is_refused(cluster: Cluster) -> None:
+    assert "the job 'a' is also defined" in cluster.import_([job("a"), job("a", schedule="@daily")], code=2)
+    cluster.file.write_text('{"name": "a", "schedule": "@daily", "command": "x", "command": "y"}')
+    assert "'command' appears twice" in cluster.run("import", "dkron", str(cluster.file), code=2).output
+    assert cluster.jobs() == {}
 
 
 def test_a_child_job_is_not_imported_if_an_unrelated_job_has_the_name_of_its_parent(cluster: Cluster) -> None:

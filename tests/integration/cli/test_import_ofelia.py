@@ -51,12 +51,10 @@ def add_commands(output):
 def test_ofelia_jobs_are_imported_as_disabled_jobs_after_the_user_confirms(cli, containers):  # noqa: F811
     """Ofelia defines its jobs in container labels. The import shows what it found, and asks for confirmation. It then
     creates disabled jobs that are pinned to this machine."""
-    # `privileged` and `tags` are ignored, because a container may inherit labels from an untrusted image.
-    more = {"user": "postgres", "environment": '["A=1"]', "no-overlap": "true", "privileged": "true", "tags": "a=b"}
+    more = {"user": "postgres", "environment": '["A=1"]', "no-overlap": "true", "tty": "false"}
     containers({"db": labels(dump=DUMP | more), "web": {"ofelia.job-exec.x.command": "true"}})
     plan = cli("import", "ofelia", "--dry-run").output
     assert DUMP["command"] in plan
-    assert "db-dump: these labels are not imported: privileged, tags" in plan
     assert "nothing was changed" in cli("import", "ofelia", typed="n\n", code=130).output
     assert jobs(cli) == {}
 
@@ -71,6 +69,29 @@ def test_ofelia_jobs_are_imported_as_disabled_jobs_after_the_user_confirms(cli, 
     }
 
 
+@pytest.mark.parametrize("key", ["privileged", "tags", "usr", "environment.A", "Schedule"])
+def test_a_job_with_a_label_that_cannot_be_imported_is_left_to_the_user(cli, containers, key):  # noqa: F811
+    containers({"db": labels(dump=DUMP | {key: DUMP["schedule"]}, good=DUMP)})
+    output = cli("import", "ofelia", "--yes", code=2).output
+    assert "db-dump: skipped, because these labels cannot be imported" in output
+    assert (list(jobs(cli)), len(add_commands(output))) == (["db-good"], 1)
+
+
+@pytest.mark.parametrize("label", ["ofelia.job_exec.other.command", "ofelia.job-exec"])
+def test_a_label_that_belongs_to_no_job_fails_the_import(cli, containers, label):  # noqa: F811
+    containers({"db": labels(dump=DUMP) | {label: "x"}})
+    assert f"not imported: {label}." in cli("import", "ofelia", "--yes", code=2).output
+    assert list(jobs(cli)) == ["db-dump"]
+
+
+def test_an_engine_that_cannot_list_its_containers_fails_the_import(cli, containers, tmp_path):  # noqa: F811
+    containers({"db": labels(dump=DUMP)})
+    (tmp_path / "podman").write_text("#!/bin/sh\nexit 1\n")
+    (tmp_path / "podman").chmod(0o755)
+    assert "podman cannot list containers" in cli("import", "ofelia", "--yes", code=2).output
+    assert list(jobs(cli)) == ["db-dump"]
+
+
 def test_an_ofelia_import_never_replaces_an_existing_job(cli, containers):  # noqa: F811
     """An existing job is unchanged by a second import, and by a label that results in the same job name."""
     cli("add", "db-own", "@daily", "--disabled", "--", "true")
@@ -83,6 +104,16 @@ def test_an_ofelia_import_never_replaces_an_existing_job(cli, containers):  # no
     assert "db-dump: already imported" in output
     assert "not imported: db-a-b, db-own." in output
     assert jobs(cli) == before
+
+
+@pytest.mark.parametrize("name", ["db-dump", "nightly"])
+def test_an_imported_job_is_recognized_after_it_has_moved_into_a_file(cli, containers, name):  # noqa: F811
+    containers({"db": labels(dump=DUMP)})
+    cli("import", "ofelia", "--yes")
+    text = cli("export", "db-dump").stdout.replace("db-dump", name)
+    cli("apply", "-", "--prune", "--yes", typed=text)
+    assert "db-dump: already imported" in cli("import", "ofelia", "--yes").output
+    assert list(jobs(cli)) == [name]
 
 
 def test_unsupported_jobs_are_listed_and_the_others_imported(cli, containers):  # noqa: F811
@@ -216,9 +247,9 @@ def test_the_tz_option_is_required_if_the_time_zone_of_ofelia_is_unknown(cli, co
 def test_a_dry_run_names_the_ofelia_notification_labels_but_hides_their_values(cli, containers):  # noqa: F811
     alerts = {"ofelia.smtp-password": "hunter2", "ofelia.webhook.chat.url": "hunter2"}
     containers({"db": labels(dump=DUMP | {"slack-webhook": "hunter2"}), "ofelia": OFELIA | alerts})
-    plan = cli("import", "ofelia", "--dry-run").output
+    plan = cli("import", "ofelia", "--dry-run", code=2).output
     assert "not imported: ofelia.smtp-password, ofelia.webhook.chat.url. To get alerts" in plan
-    assert "db-dump: these labels are not imported: slack-webhook" in plan
+    assert "db-dump: skipped, because these labels cannot be imported: slack-webhook" in plan
     assert "hunter2" not in plan
 
 
@@ -236,6 +267,7 @@ def test_jobs_imported_from_the_ofelia_fork_keep_their_user_and_working_director
     [
         ({"ofelia": FORK}, FORK_DETAILS | {"mounts": [SOCKET, "/srv/config.ini"]}, {}, "sets default-user"),
         ({"ofelia": FORK}, FORK_DETAILS | {"image": "own-build"}, {}, "an old or modified image"),
+        ({"ofelia": FORK | {"ofelia.default-user": "app"}}, FORK_DETAILS, {}, "has the label ofelia.default-user"),
         ({"ofelia": OFELIA}, FORK_DETAILS, {}, "an old or modified image"),
         ({"ofelia": FORK, "other": OFELIA}, FORK_DETAILS, {}, "may use root"),
         ({"ofelia": FORK}, FORK_DETAILS, {"env-file": "/app.env", "depends-on": "x"}, "needs depends-on, env-file"),
