@@ -144,8 +144,8 @@ def jobs(cli: Cli, tmp_path: Path) -> Iterator[Path]:
 
 
 def test_export_reproduces_the_applied_file(cli: Cli, jobs: Path) -> None:
-    """`export` prints the applied file byte for byte, and a second apply changes nothing."""
-    assert cli("export", "backup", "check").stdout == JOBS
+    """After its checksums, `export` prints the applied file byte for byte, and a second apply changes nothing."""
+    assert cli("export", "backup", "check").stdout.partition("\n")[2] == JOBS
     assert cli("apply", str(jobs)).stdout == "2 unchanged\n"
 
 
@@ -157,7 +157,7 @@ def test_apply_previews_changes_and_changes_nothing_if_a_job_is_invalid(cli: Cli
     jobs.write_text(JOBS.replace("2h", "3h").replace("parent_jobs", "parents"))
     refused = cli("apply", str(jobs), code=2)
     assert f"{jobs}:11: check: parents: is not a key of a job" in refused.stderr
-    assert cli("export", "backup", "check").stdout == JOBS
+    assert cli("export", "backup", "check").stdout.partition("\n")[2] == JOBS
 
 
 def test_prune_deletes_jobs_that_were_removed_from_the_file(cli: Cli, jobs: Path) -> None:
