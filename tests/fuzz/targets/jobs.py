@@ -119,7 +119,7 @@ jobs:
 YAML_DOCUMENTS = """\
 - name: a
   schedule: "@daily"
-  command: echo #x
+  command: echo # x
   env: {A: "\\u00e4", B: !!str 1}
   retries: 2
   retry_delay: 10s
