@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 from pathlib import Path
 from uuid import uuid4
@@ -86,5 +87,38 @@ def test_the_file_name_of_a_script_is_the_same_in_each_run_and_differs_between_j
         ]
         assert first == second != other
         assert re.fullmatch(r"job-[0-9a-f]{8}\n", other)
+
+    play(scenario)
+
+
+BACKUP = "# it's nightly\ncat >backup.new <<END\nnew\nEND\nmv \\\n  backup.new backup.sql\n"
+
+ROUTES = {
+    "a job file": lambda text: {"command": text},
+    "$(cat FILE)": lambda text: {"command": text.rstrip("\n")},
+    "sh -c $(cat FILE)": lambda text: {"command": shlex.join(["sh", "-c", text.rstrip("\n")])},
+    "no shell": lambda text: {"command": shlex.join(["sh", "-c", text.rstrip("\n"), "name"]), "shell": False},
+}
+
+
+@pytest.mark.parametrize("route", ROUTES)
+@pytest.mark.parametrize("first_line", ["", "#!/bin/sh\n"])
+@pytest.mark.parametrize(("mark", "ending"), [("", "\r\n"), ("\ufeff", "\r\n"), ("\ufeff", "\n")])
+def test_a_script_that_was_saved_on_windows_works_like_a_clean_one(play, tmp_path, route, first_line, mark, ending):
+    work = tmp_path / "work"
+    work.mkdir()
+    (work / "backup.sql").write_text("old\n")
+    fields = ROUTES[route](mark + (first_line + BACKUP).replace("\n", ending))
+
+    async def scenario(stage):
+        assert await stage.output(execution_id=uuid4().hex, cwd=str(work), **fields) == ""
+
+    play(scenario)
+    assert {file.name: file.read_bytes() for file in work.iterdir()} == {"backup.sql": b"new\n"}
+
+
+def test_a_command_that_has_only_a_byte_order_mark_does_not_succeed(play):
+    async def scenario(stage):
+        assert "is empty" in await stage.refused("\ufeff\r")
 
     play(scenario)
