@@ -17,6 +17,7 @@ from meshcron.core.events import ProcessEnded
 from meshcron.domain.constants import HOUR_US
 from meshcron.runtime.processes import detached, processes
 from meshcron.runtime.processes.host.table import arguments_of, process_stat
+from meshcron.runtime.processes.record import KILL_AGAIN_SECONDS
 from tests.integration.runtime.job_processes import Stage, alive, written
 
 Play = Callable[..., None]
@@ -222,5 +223,67 @@ def test_a_service_that_a_trap_starts_during_the_stop_survives(play: Play, worke
         await stage.ended()
         await asyncio.sleep(CHECKS_SECONDS)
         assert (alive(earlier_pid), worker.terms(), alive(await worker.started(stage))) == (False, 0, True)
+
+    play(scenario)
+
+
+DEAF = "sh -c 'trap \"\" TERM; echo $$ > {file}; while :; do sleep 0.1; done'"
+"""A program that outlives SIGTERM."""
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["one agent", "a restart during the stop"])
+@pytest.mark.parametrize("redirection", ["", ">/dev/null 2>&1"])
+@pytest.mark.parametrize("deaf", [f"setsid {DEAF} & wait", f"{DEAF} & wait", f"({DEAF} &); sleep 60", f"exec {DEAF}"])
+def test_the_sigkill_for_another_process_spares_a_daemon(
+    play: Play, worker: Worker, tmp_path: Path, deaf: str, redirection: str, restarts: bool
+) -> None:
+    async def scenario(stage: Stage) -> None:
+        command = f"setsid -f {worker.command} {redirection}; {deaf.format(file=tmp_path / 'deaf')}"
+        started = await stage.started(command)
+        (deaf_pid,) = await written(stage, tmp_path / "deaf")
+        pid = await worker.started(stage)
+        stage.processes.signal("a", force=False)
+        if restarts:
+            stage.restart(started)
+        stage.processes.signal("a", force=True)
+        await stage.ended()
+        await asyncio.sleep(3 * KILL_AGAIN_SECONDS)
+        assert (alive(deaf_pid), worker.terms(), alive(pid)) == (False, 0, True)
+
+    play(scenario)
+
+
+WITHOUT_MAIN_THREAD = """
+import ctypes, os, signal, sys, threading, time
+
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+threading.Thread(target=lambda: (time.sleep(60), os._exit(0))).start()
+with open(sys.argv[1], "w") as file:
+    print(os.getpid(), file=file)
+ctypes.CDLL(None).pthread_exit(None)
+"""
+
+
+def thread_count(pid: int) -> int:
+    return len(list(Path(f"/proc/{pid}/task").glob("*")))
+
+
+@pytest.mark.parametrize("prefix", ["", "setsid"])
+def test_a_descendant_whose_main_thread_has_exited_is_awaited_and_killed(
+    play: Play, worker: Worker, tmp_path: Path, prefix: str
+) -> None:
+    """The kernel shows it as a zombie, although its other thread runs."""
+    program = shlex.join([sys.executable, "-I", "-S", "-c", WITHOUT_MAIN_THREAD, str(tmp_path / "threads")])
+
+    async def scenario(stage: Stage) -> None:
+        await stage.started(f"{prefix} {program} & wait")
+        (pid,) = await written(stage, tmp_path / "threads")
+        await stage.until(lambda: ") Z " in Path(f"/proc/{pid}/stat").read_text())
+        stage.processes.signal("a", force=False)
+        await asyncio.sleep(CHECKS_SECONDS)
+        assert (thread_count(pid), has_ended(stage)) == (2, False)
+        stage.processes.signal("a", force=True)
+        await stage.ended()
+        assert thread_count(pid) < 2
 
     play(scenario)

@@ -40,10 +40,14 @@ class ProcessStat(Struct, frozen=True):
 
 
 def parse_stat(data: bytes) -> ProcessStat:
-    """Parse the content of /proc/PID/stat. The process name in it may contain parentheses and spaces."""
+    """Parse the content of /proc/PID/stat. The process name in it may contain parentheses and spaces.
+
+    The state there is that of the main thread. If only that thread has exited, the process is no zombie.
+    """
     pid, _, rest = data.partition(b" ")
     fields = rest[rest.rindex(b")") + 2 :].split()
-    return ProcessStat(int(pid), fields[0].decode(), int(fields[1]), int(fields[3]), int(fields[19]))
+    state = "S" if fields[0] == b"Z" and int(fields[17]) > 1 else fields[0].decode()
+    return ProcessStat(int(pid), state, int(fields[1]), int(fields[3]), int(fields[19]))
 
 
 def process_stat(pid: int) -> ProcessStat | None:
@@ -202,6 +206,10 @@ class Table:
         """Return the processes that started at `start` or later."""
         return [stat for stat in self._by_pid.values() if stat.start >= start]
 
+    def in_session(self, session: int) -> frozenset[ProcessStat]:
+        """Return the processes of a Unix session. Session 0 belongs to the kernel and is ignored."""
+        return frozenset(self._by_session[session] if session else ())
+
     def has_mark(self, pid: int, mark: bytes) -> bool:
         """Whether a process was started with the environment entry `mark`."""
         return mark in self._trace(pid).environment
@@ -254,9 +262,7 @@ class Table:
         the job's output or have its MESHCRON_EXECUTION value. It never includes process 1 or a process in the agent's
         session. An orphan that left the session, closed the output and cleared its environment cannot be found.
         """
-        found = set(known)
-        if criteria.session:
-            found.update(self._by_session[criteria.session])
+        found = {*known, *self.in_session(criteria.session)}
         found.update(orphan for orphan in self._orphans(criteria) if self._trace(orphan.pid).leads_to(criteria))
         own_session = os.getsid(0)
         return frozenset(
