@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
+
 import click
 
 from meshcron import systemd
@@ -11,6 +14,10 @@ from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import service
 from meshcron.cli.machine.boot import control
+from meshcron.errors import MeshcronError
+
+GOING_DOWN = "RC_GOINGDOWN"
+"""The variable by which OpenRC tells a shutdown or a reboot from the stop of one service."""
 
 
 @click.group("service", cls=Group)
@@ -32,7 +39,10 @@ def start(screen: Screen, /) -> None:
 def stop(screen: Screen, /) -> None:
     """Stop the agent until the next start or boot. Running jobs continue."""
     _check("stop")
-    service.stop()
+    if os.environ.get(GOING_DOWN) == "YES":
+        _stop_with_jobs()
+    else:
+        service.stop()
     screen.result({"running": False}, "The service is stopped.")
 
 
@@ -51,6 +61,23 @@ def supervise() -> None:
     """Run the supervisor in the foreground."""
     _check("supervise")
     control.become_supervisor()
+
+
+def _stop_with_jobs() -> None:
+    """End the running jobs while their file systems are mounted. A mirror of an empty mount point deletes its copy."""
+    from meshcron.runtime import machine_shutdown  # noqa: PLC0415 - it needs Linux
+
+    data_dirs = set()
+    with suppress(MeshcronError):  # a wrong configuration must not prevent a stop
+        data_dirs.add(service.data_dir())
+        data_dirs.add(service.settings().data_dir)  # jobs know the directory by this name, which may be a symbolic link
+    directories = [data_dir / "executions" for data_dir in data_dirs]
+    if machine_shutdown.notify_agent(service.main_pid()):
+        machine_shutdown.end_jobs(directories)
+    try:
+        service.stop()
+    finally:  # for an agent that was not notified, or that started a job before it handled the signal
+        machine_shutdown.end_jobs(directories)
 
 
 def _check(verb: str) -> None:
