@@ -49,3 +49,13 @@ def test_a_waiting_run_is_followed_only_on_that_machine(cli, agent):
     agent.executions[1].update(status="waiting", reason=WAITING_FOR_LOCK)
     agent.on_look = lambda _: agent.executions[1].update(status="success", reason="")
     assert cli("output", "a", "-f", "--on", "two").stdout == "2 on two"
+
+
+@pytest.mark.parametrize(("trigger", "expected"), [("manual", "3 on one"), ("schedule", "2 on one")])
+def test_follow_waits_for_a_requested_run_but_not_for_the_next_scheduled_one(cli, agent, trigger, expected):
+    ident = "1800000003000000000-one"
+    armed = make_execution("a", ident, run_id="7-m3", node_name="one", status="armed", trigger=trigger)
+    agent.executions.insert(0, armed)
+    agent.outputs[ident] = b"3 on one"
+    agent.on_look = lambda _: armed.update(status="success")
+    assert cli("output", "a", "-f", "--on", "one").stdout == expected
