@@ -289,6 +289,17 @@ class JobResponse(Struct, frozen=True):
     is truncated."""
 
 
+def run_key(key: str) -> str:
+    """The idempotency key of the run of `run_on_create`, given that of its PutJob; "" = none."""
+    return f"{key}+run" if key else ""
+
+
+class SavedWithoutRun(JobResponse, frozen=True):
+    """The response to a PutJob whose `run_on_create` was refused. It is never stored."""
+
+    refusal: str = ""
+
+
 class WakeResponse(Struct, frozen=True):
     """The response to WakeMember. `senders` names the members that are asked to send a packet; none if it is online."""
 

@@ -110,7 +110,7 @@ def was_killed_at_its_start(
 
 
 def _run_ids(requests: Sequence[Request]) -> set[str]:
-    """The runs that the responses name. The response to `?runoncreate` names none."""
+    """The runs that the responses name."""
     return {run_id for request in requests if (run_id := request.response.headers.get("x-meshcron-run"))}
 
 

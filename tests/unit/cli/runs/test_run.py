@@ -41,6 +41,7 @@ def job(**more: Any) -> dict[str, Any]:
 def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove the delay between polls."""
     monkeypatch.setattr(run, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr("meshcron.cli.jobs.run_start.DECISION_SECONDS", 0.0)
 
 
 def script_polls(agent: Any, *changes: Callable[[], object]) -> None:
