@@ -234,3 +234,24 @@ def test_a_sender_that_is_short_of_descriptors_is_replaced(play, site, monkeypat
     limit = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64)); "
     monkeypatch.setattr(client, "_START", limit + client._START)
     play(scenario)
+
+
+def test_a_burst_of_slow_requests_does_not_use_up_the_descriptors_of_a_sender(play, site, monkeypatch):
+    """The agent hands them over before the sender has read the first, so only the agent can count them."""
+
+    async def scenario(stage):
+        sender = await start_sender(stage, site)
+        names = [f"n{number}" for number in range(30)]
+        os.kill(sender.pid, signal.SIGSTOP)
+        try:
+            for name in names:
+                await submit(stage, f"{site.url}/held", name)
+        finally:
+            os.kill(sender.pid, signal.SIGCONT)
+        await stage.until(lambda: len(site.asked) == len(names) or len(stage.still_open()) < len(names))
+        site.release.set()
+        assert [(await stage.ended(name)).exit_code for name in names] == [0] * len(names)
+
+    limit = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100)); "
+    monkeypatch.setattr(client, "_START", limit + client._START)
+    play(scenario)

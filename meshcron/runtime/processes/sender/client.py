@@ -80,7 +80,7 @@ class Sender:
     """One sender process. After `close`, or the agent's death, it finishes its requests and exits."""
 
     def __init__(self) -> None:
-        """Start the process, and wait for its greeting, which lists the files that it depends on.
+        """Start the process, and wait for its greeting, which has its capacity and the files that it depends on.
 
         Raises OSError or ValueError.
         """
@@ -98,7 +98,7 @@ class Sender:
             greeting = self._socket.recv(GREETING_BYTES_MAX)
             if not greeting:
                 raise ChildProcessError("it has exited at its start")
-            self._files: list[str] = json.loads(greeting)
+            self._requests_left, self._files = json.loads(greeting)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, QUEUE_BYTES)
             self._socket.setblocking(False)
             on_error.pop_all()
@@ -107,6 +107,8 @@ class Sender:
 
     def is_usable(self) -> bool:
         """Whether it still takes requests, is young enough, and depends on no file that has changed."""
+        if not self._requests_left:  # all may still be open, and its descriptors would not last for another
+            return False
         try:
             self._socket.recv(1)  # it sends nothing more, so this succeeds only at the end of the stream
         except BlockingIOError:
@@ -121,6 +123,7 @@ class Sender:
         The error is a ConnectionError if the sender has retired or died, and a BlockingIOError if its queue is full.
         """
         socket.send_fds(self._socket, [os.fsencode(directory)], fds)
+        self._requests_left -= 1
 
     def close(self) -> None:
         """Give it no more requests."""

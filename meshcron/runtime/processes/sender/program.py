@@ -31,6 +31,12 @@ PATH_BYTES_MAX = 4096
 
 RIGHTS_BYTES = socket.CMSG_SPACE(4 * FDS_WITH_BARRIER)
 
+OWN_FDS = 16
+"""The descriptors that belong to no request: the standard ones, and those of an import or of a search's start."""
+
+FDS_PER_REQUEST = FDS_WITH_BARRIER + 5
+"""A request adds a name lookup, its connection with a copy, and the two pipes of a search."""
+
 
 class Dispatcher:
     """Gives each request a thread, and watches its control socket."""
@@ -87,8 +93,6 @@ class Dispatcher:
             self._is_listening = False
             return
         fds = memoryview(rights[0][2] if rights else b"").cast("i").tolist()
-        if max(fds, default=0) > os.sysconf("SC_OPEN_MAX") // 2:  # the rest is for connections, and for the queue
-            self._retire()
         if len(fds) < FDS_WITHOUT_BARRIER:  # there is no control socket to report on, so the agent sees a death
             for fd in fds:
                 os.close(fd)
@@ -146,6 +150,11 @@ def loaded_files() -> list[str]:
     return [*files, ca_file, defaults.openssl_capath, f"{ca_file.rpartition('/')[0]}/openssl.cnf"]
 
 
+def capacity() -> int:
+    """Return how many requests can be open at once within this process's limit on open files."""
+    return max(1, (os.sysconf("SC_OPEN_MAX") - OWN_FDS) // FDS_PER_REQUEST)
+
+
 def main(idle_seconds: float) -> None:
     """Greet the agent on the socket that is standard input, serve it, and exit."""
     os.chdir("/")
@@ -157,6 +166,6 @@ def main(idle_seconds: float) -> None:
     dispatcher = Dispatcher(agent, idle_seconds)
     signal.signal(signal.SIGTERM, lambda *_: dispatcher.terminate())
     with suppress(ConnectionError):  # the agent has exited
-        agent.send(json.dumps(loaded_files()).encode())
+        agent.send(json.dumps([capacity(), loaded_files()]).encode())
     dispatcher.run()
     os._exit(0)  # without the interpreter's slow cleanup
