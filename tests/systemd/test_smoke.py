@@ -14,6 +14,8 @@ def test_three_fresh_machines_get_a_nightly_job_and_an_alert_in_seven_commands(m
     ended."""
     first, *others = (machines.add() for _ in range(3))
 
+    mistyped = first.attempt("/src/scripts/install --no-strat", timeout=600)
+    assert (mistyped.returncode, "--no-start" in mistyped.stderr, first.run("ls -A /opt/meshcron")) == (2, True, "")
     first.run("/src/scripts/install", timeout=600)
     code = first.run("meshcron invite --uses 2").split()[-1]
     with ThreadPoolExecutor() as pool:
