@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.text.cron.crontab import read
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.integration.agent import real_agent
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
@@ -85,6 +86,12 @@ def machines(networks_work: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
             machine.agent.kill()
 
 
+def corrected(schedule: str) -> str:
+    """The import refuses a schedule of which cron ignores a part, and proposes this one."""
+    [line] = read(f"{schedule} true\n", system=False)
+    return line.schedule if line.unread else schedule
+
+
 def test_imported_crontab_lines_keep_their_machine_user_time_zone_and_schedule(machines: list[Machine]) -> None:
     """Sixty crontab lines on three machines are imported, and each becomes an equivalent, disabled job. One machine
     then runs the import with `--take-over`, which enables its jobs."""
@@ -92,7 +99,7 @@ def test_imported_crontab_lines_keep_their_machine_user_time_zone_and_schedule(m
     for machine in machines:
         for file, user in FILES.items():
             own = [next(numbers) for _ in range(5)]
-            lines = "".join(f"{SCHEDULES[number]}\t{user} true {number}\n" for number in own)
+            lines = "".join(f"{corrected(SCHEDULES[number])}\t{user} true {number}\n" for number in own)
             machine.write(file, f"# für später\n#@daily {user} old\nA = 'b c'\n{lines}", 0o644 if user else 0o600)
             expected |= dict.fromkeys(own, (machine.root.name, machine.zone, user or Path(file).name))
         machine.write("etc/cron.d/app.dpkg-old", "@daily root false\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -14,6 +14,7 @@ from meshcron.service.advice import crontab, exit_codes
 from meshcron.service.advice.remedies import Advice, Edit
 from meshcron.text.cron.crontab import Line
 from meshcron.text.cron.crontab_schedules import Dialect
+from meshcron.text.cron.crontab_shell import text_in
 
 POSIX_SHELL = re.compile(r"(?:.*/)?(?:ba|da|a|k|z)?sh")
 
@@ -41,12 +42,16 @@ class ExitCodes:
         if line.kind in {"job", "taken"} and not (file := exit_codes.busy_lock(line.command)).isdigit():
             self._lock_users[file] += 1
 
-    def remarks(self, line: Line, job: Job, *, is_corrected: bool) -> Iterator[str]:
-        """`job`: the new or the stored job. `is_corrected`: it has one of the `corrections` of its line."""
+    def remarks(self, line: Line, job: Job) -> Iterator[str]:
+        """`job`: the new job, or the stored one, which the user may have corrected."""
+        if job.shell:
+            line = replace(line, schedule=job.schedule, command=job.command, env=line.env | {"SHELL": "/bin/sh"})
+        else:
+            line = replace(line, schedule=job.schedule, command=text_in(_shell(line), job.command))
         yield from (advice.message(job.name, "command") for advice in crontab.keep_alive(job))
         if not POSIX_SHELL.fullmatch(_shell(line)) or 1 in job.success_exit_codes + job.warning_exit_codes:
             return
-        found: Iterable[Advice] = (*(() if is_corrected else self._false_condition(line)), *self._busy_lock(line, job))
+        found = (*self._false_condition(line), *self._busy_lock(line, job))
         yield from (COUNTS + advice.message(job.name, "command") for advice in found)
         if exit_codes.ends_with_filter(line.command):
             yield COUNTS + FILTERED

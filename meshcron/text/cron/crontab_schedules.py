@@ -65,17 +65,19 @@ class CrontabField(NamedTuple):
     text: str
     """The equivalent field in meshcron's syntax. It begins with `*` if cron treats the field as a wildcard."""
     remarks: tuple[str, ...] = ()
+    unread: str = ""
+    """The part of the field that cron accepts but does not use."""
 
 
-def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]:
-    """Return the equivalent schedule for a job with `crontab_days`, and notes for the user.
+def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...], str]:
+    """Return the equivalent schedule for a job with `crontab_days`, notes for the user, and the text for `Line.unread`.
 
     Raises InvalidLine or IdleLine.
     """
     if words[0].startswith("@"):
         if words[0] not in KEYWORDS:
             raise InvalidLine(f"{words[0]} is not a schedule: use one of {', '.join(sorted(KEYWORDS))}")
-        return words[0], ()
+        return words[0], (), ""
     if dialect == "busybox":
         found = _busybox_fields(words)
     else:
@@ -88,8 +90,13 @@ def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]
     if not all(texts := (minute, hour, day, month, weekday)):
         word = words[texts.index("")]
         why = f"{word} selects no day" if dialect == "busybox" else f"the range {word} runs backward"
-        raise IdleLine(f"cron never runs this line: {why}")
-    return " ".join(texts), tuple(dict.fromkeys(remark for field in found for remark in field.remarks))
+        raise IdleLine(f"cron never runs this line: {why}. To import it, list the values with commas")
+    schedule = " ".join(texts)
+    unread = " and ".join(
+        f"{field.unread!r} in {word}" for field, word in zip(found, words, strict=True) if field.unread
+    )
+    why = unread and f"cron ignores {unread}, and runs the line at '{schedule}'. Write that, or correct the field"
+    return schedule, tuple(dict.fromkeys(remark for field in found for remark in field.remarks)), why
 
 
 def _without_steps(field: CrontabField) -> str:
@@ -101,7 +108,9 @@ def _without_steps(field: CrontabField) -> str:
 def _debian_field(text: str, field: Range) -> CrontabField:
     values: set[int] = set()
     spelt: list[str] = []
-    for word in text.split(","):
+    unread: list[str] = []
+    words = text.split(",")
+    for at, word in enumerate(words):
         item = _ITEM.match(word)
         assert item is not None  # the pattern also matches ""
         numbers = _range(item, field)
@@ -111,9 +120,12 @@ def _debian_field(text: str, field: Range) -> CrontabField:
             spelt.append(item[0] if numbers.step <= field.size else f"*/{field.size}")
         elif own:
             spelt.append(_written(own) if word.startswith("*") or numbers.step > field.size else item[0])
+        else:
+            unread.append(item[0])  # a range that runs backward
         if item[0] != word:
-            break  # cron ignores the rest of the field, such as the #2 of fri#2
-    return CrontabField(values, ",".join(spelt))
+            unread += [word[item.end() :], *words[at + 1 :]]  # the rest of the field, such as the #2 of fri#2
+            break
+    return CrontabField(values, ",".join(spelt), unread=",".join(unread))
 
 
 def _cronie_field(text: str, field: Range) -> CrontabField:
@@ -138,10 +150,10 @@ def _cronie_field(text: str, field: Range) -> CrontabField:
             remarks.append(f"{word} is read as {plain[-1]}. cronie 1.7.2 and older do not run the job on these days")
         else:
             plain.append(word)
-    values, spelling, _ = _debian_field(",".join(plain), field) if plain else CrontabField(set(), "")
+    values, spelling, _, unread = _debian_field(",".join(plain), field) if plain else CrontabField(set(), "")
     if spelling.startswith("*") and not text.startswith("*"):
         spelling = _written(values)
-    return CrontabField(values, ",".join(filter(None, [spelling, *random])), tuple(remarks))
+    return CrontabField(values, ",".join(filter(None, [spelling, *random])), tuple(remarks), unread)
 
 
 def _busybox_fields(words: list[str]) -> list[CrontabField]:
@@ -171,8 +183,10 @@ def _busybox_field(text: str, field: Range) -> CrontabField:
     own = field._replace(high=6) if field.words is DAYS else field._replace(low=0) if field is FIELDS[2] else field
     cycle = list(range(own.low, own.high + 1))
     values: set[int] = set()
-    for word in text.split(","):
-        first, last, step = _bounds(_whole_item(word, own), own)
+    items = [_whole_item(word, own) for word in text.split(",")]
+    unread = ",".join(f"/{item['step']}" for item in items if _is_step_without_range(item))
+    for item in items:
+        first, last, step = _bounds(item, own)
         values.update((cycle * 2)[first - own.low :][: (last - first) % len(cycle) + 1 : step])
     real = sorted(value for value in values if value >= field.low)
     with suppress(InvalidLine):
@@ -180,8 +194,8 @@ def _busybox_field(text: str, field: Range) -> CrontabField:
             return CrontabField(values, usual.text)
     steps = {after - before for before, after in pairwise(real)}
     if len(real) > 3 and len(steps) == 1 and steps != {1}:
-        return CrontabField(values, f"{real[0]}-{real[-1]}/{steps.pop()}")
-    return CrontabField(values, _written(set(real)))
+        return CrontabField(values, f"{real[0]}-{real[-1]}/{steps.pop()}", unread=unread)
+    return CrontabField(values, _written(set(real)), unread=unread)
 
 
 def _whole_item(word: str, field: Range) -> re.Match[str]:
@@ -193,10 +207,14 @@ def _whole_item(word: str, field: Range) -> re.Match[str]:
 def _range(item: re.Match[str], field: Range) -> range:
     """Return the numbers that one list item selects. A backward range is empty."""
     first, last, step = _bounds(item, field)
-    if item["first"] is not None and item["last"] is None and item["step"] is not None:
+    if _is_step_without_range(item):
         hint = f"a step needs a range, such as {first}-{field.high}/{step}"
         raise InvalidLine(f"{item.string!r} cannot be the {field.name}: {hint}")
     return range(first, last + 1, step)
+
+
+def _is_step_without_range(item: re.Match[str]) -> bool:
+    return item["first"] is not None and item["last"] is None and item["step"] is not None
 
 
 def _bounds(item: re.Match[str], field: Range) -> tuple[int, int, int]:

@@ -73,12 +73,60 @@ def test_give_back_to_a_copied_crontab_warns_that_cron_does_not_read_it(machine:
     assert "cron runs them again" not in printed
 
 
-def test_give_back_warns_about_a_job_that_was_edited_after_take_over(machine: Machine) -> None:
-    """The crontab line is restored, but the edited job no longer matches it and stays enabled. The user gets a warning,
-    because the command may now run twice."""
+def test_give_back_disables_a_job_that_was_edited_after_take_over(machine: Machine) -> None:
     machine.run("set", "tidy-agent1", "--schedule", "@hourly")
+    give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
+
+
+def test_give_back_warns_about_a_line_whose_job_was_deleted(machine: Machine) -> None:
+    machine.run("rm", "tidy-agent1")
     assert "tab:3: no job matches this line" in give_back(machine)
-    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, ["tidy"])
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
+
+
+def test_give_back_restores_a_line_that_an_editor_has_indented(machine: Machine) -> None:
+    machine.file.write_bytes(machine.file.read_bytes().replace(b"# taken", b"\t# taken", 1))
+    give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT.replace(b"  0 3", b"\t  0 3"), [])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_crontab_from_windows_gives_the_same_jobs_and_keeps_its_encoding(machine: Machine, encoding: str) -> None:
+    give_back(machine)
+    text = "\ufeff# für uns\r\nA=1\r\n\r\n0 3 * * * tidy\r\n@daily report"
+    machine.file.write_bytes(text.encode(encoding))
+    machine.import_(str(machine.file), "--user", "root", "--take-over")
+    assert (machine.enabled(), len(data(machine.run("ls", "agent1", "--json")))) == (["report", "tidy"], 2)
+    assert machine.file.read_bytes().decode(encoding).count(import_jobs.TAKEN_OVER) == 2
+    give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (text.encode(encoding), [])
+
+
+def test_an_import_with_a_wrong_line_takes_over_the_others_and_fails(machine: Machine) -> None:
+    machine.file.write_text("0 3 * * fri#2 scrub\n@daily rotate\n")
+    options = (str(machine.file), "--user", "root", "--dialect", "debian", "--take-over")
+    assert "1 line cannot be imported" in machine.import_(*options, code=2)
+    assert machine.file.read_text() == f"0 3 * * fri#2 scrub\n{import_jobs.TAKEN_OVER}@daily rotate\n"
+    assert machine.enabled() == ["report", "rotate", "tidy"]
+
+
+def test_a_named_file_that_cron_skips_is_refused(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(crontabs, "CRON_D", str(machine.file.parent))
+    (file := machine.file.with_name("app.old")).write_text("@daily root rotate\n")
+    assert "copy it to another directory" in machine.import_(str(file), "--dialect", "debian", code=2)
+
+
+def test_a_variable_of_the_machine_that_is_not_text_stops_an_import_but_no_give_back(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (file := machine.file.with_name("environment")).write_bytes(b"C=\xfc\n")
+    monkeypatch.setattr(crontabs, "ENVIRONMENT_FILES", [str(file)])
+    monkeypatch.setitem(cron_environment.FILES, "debian", (str(file),))
+    give_back(machine, "--dialect", "debian")
+    printed = machine.import_(str(machine.file), "--user", "root", "--dialect", "debian", "--take-over", code=2)
+    assert f"the variable C of {file} is not UTF-8 text" in printed
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
 
 
 def test_jobs_stay_enabled_if_give_back_cannot_write_the_crontab(
@@ -150,7 +198,7 @@ def test_give_back_finds_jobs_that_were_imported_in_another_dialect(
     give_back(machine)
     text = "0 3 */2 * * date +%F\n0 4 * * 7 weekly\n0 22-2 * * * a \\\n  b\n"
     machine.file.write_text(text)
-    plan = machine.import_(str(machine.file), "--user", "root", "--take-over", "--dialect", taken_as)
+    plan = machine.import_(str(machine.file), "--user", "root", "--take-over", "--dialect", taken_as, code=2)
     assert f"{taken_as} dialect" in plan
     assert machine.enabled() == (["a   b", "date +%F"] if taken_as == "busybox" else ["date +", "weekly"])
     assert "no job matches" not in give_back(machine, "--dialect", given_as)
@@ -192,13 +240,12 @@ def test_a_crontab_import_copies_environment_variables_only_for_the_local_machin
     """Cron passes the variables of the machine's environment file to its jobs, so the import copies them. If `--agent`
     names another machine, the local file does not apply, and nothing is copied."""
     file = machine.file.with_name("environment")
-    # As in cron, the byte order mark hides A, and the carriage return is part of B. C is Latin-1 and gets a warning.
-    file.write_bytes(b"\xef\xbb\xbfA=1\nB=2\r\nC=\xfc\nLANG=\xc3\xbc\n")
+    # As in cron, the byte order mark hides A, and the carriage return is part of B.
+    file.write_bytes(b"\xef\xbb\xbfA=1\nB=2\r\nLANG=\xc3\xbc\n")
     monkeypatch.setattr(crontabs, "ENVIRONMENT_FILES", [str(file)])
     monkeypatch.setitem(cron_environment.FILES, "debian", (str(file),))
     machine.file.write_text("@daily other\n")
     printed = machine.import_(str(machine.file), "--user", "root", "--dialect", "debian", *options)
-    assert "the variable C of" in printed
     assert (data(machine.run("show", "other-agent1", "--json"))["env"] or None) == variables
     assert ("are not copied" in printed) == (variables is None)
 

@@ -43,7 +43,7 @@ def planned(admin: Client, cron: str, line: str, **more: Any) -> dict[str, Any]:
         ("busybox", "0 3 */2 * * x", "0 3 2-30/2 * *", "x"),
         ("busybox", "0 3 13 * 0-6 x", "0 3 13 * *", "x"),
         ("busybox", "0 3 13 * */3 x", "0 3 13 * 0,3,6", "x"),
-        ("busybox", "5/10 3 * nov-feb fri-mon x", "5 3 * 1,2,11,12 0,1,5,6", "x"),
+        ("busybox", "5 3 * nov-feb fri-mon x", "5 3 * 1,2,11,12 0,1,5,6", "x"),
         ("busybox", "0 3 * * * curl host/#top", "0 3 * * *", "curl host/"),
         ("busybox", "@daily curl host/#top", "@daily", "curl host/#top"),
         ("busybox", "0 3 * * * a \\\n  b", "0 3 * * *", "a   b"),
@@ -72,7 +72,7 @@ def test_cronie_and_busybox_lines_are_imported_by_their_own_rules(
         ("cronie", "~ 3 * * * x", "job", "one value per job"),
         ("busybox", "0 3 * * 7 x", "error", "use 0-6"),
         ("busybox", "0 3 */40 * * x", "left", "selects no day"),
-        ("busybox", "RATE=5", "left", "BusyBox ignores this line"),
+        ("busybox", "RATE=5", "error", "set the variable in the commands"),
         ("busybox", "30 2 * * * x", "job", "may skip or repeat this time"),
         ("debian", "@daily x\n@monthly 15 cron.monthly y", "error", "anacrontab"),
     ],
@@ -86,7 +86,7 @@ def test_import_plan_explains_dialect_specific_errors_and_differences(
 
 def test_variables_and_concurrency_follow_the_cron_dialect(admin: Client) -> None:
     text = "A=\"'a' \"\nPATH=/opt/bin # ours\n@daily x"
-    cronie, busybox = (planned(admin, cron, text)["job"] for cron in ("cronie", "busybox"))
+    cronie, busybox = planned(admin, "cronie", text)["job"], planned(admin, "busybox", text.partition("\n")[2])["job"]
     assert (cronie["env"], cronie.get("concurrency")) == ({"A": "'a' ", "PATH": "/opt/bin # ours"}, None)
     assert (busybox["env"], busybox.get("concurrency")) == ({"PATH": "/opt/bin"}, "forbid")
 
@@ -101,7 +101,7 @@ def test_cronie_ignores_an_unfinished_last_line(admin: Client) -> None:
     [
         ("busybox", "0 3 * * * date +%F"),
         ("busybox", "A=1\n0 3 */2 * * x"),
-        ("cronie", "0 3 * * mon,sat-sun x"),
+        ("busybox", "0 3 13 * 0-6 x"),
         ("cronie", "SHELL=/bin/bash\n@daily -n x"),
     ],
 )

@@ -49,7 +49,6 @@ def test_import_does_not_copy_machine_variables_that_are_unknown_or_that_cron_do
         ("MAILTO=a@example.org", "a@example.org", ADD),
         ("MAILTO=a@example.org, ops", "a@example.org,ops@localhost", ADD),
         ("MAILTO=a@example.org\nMAILFROM=$(id)@example.org", "a@example.org", f"{ADD} --from '$(id)@example.org'"),
-        ("MAILTO=a@b@c", "", f"meshcron set NAME --owner-email ADDRESS && {ADD}"),
         ("", "", f"meshcron set NAME --owner-email root@localhost && {ADD}"),
         ('MAILTO=""', "", ""),
     ],

@@ -7,10 +7,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from meshcron.cli.base.client import Client
 from meshcron.cli.base.failures import NO_AGENT, Failure
 from meshcron.cli.files.crontabs import Crontab, on_this_machine
 from meshcron.cli.files.import_dkron import _from_dkron
 from meshcron.cli.files.import_jobs import TAKEN_OVER, _take_over
+from meshcron.formats.api_constants import OVER
+from tests.unit.cli.conftest import Reply
 
 PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
 
@@ -37,10 +40,27 @@ def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path: Pa
     assert ((tmp_path / "tab").read_text(), client.mock_calls) == ("@daily c\n", [])
 
 
-@pytest.mark.parametrize(("encoding", "error"), [("latin-1", "tab:2: is not UTF-8"), ("utf-16-le", "saved as UTF-16")])
-def test_a_crontab_that_is_not_utf_8_is_refused(tmp_path: Path, encoding: str, error: str) -> None:
-    with pytest.raises(Failure, match=error):
+@pytest.mark.parametrize(("encoding", "line"), [("latin-1", 2), ("utf-16-le", 1)])
+def test_a_crontab_that_is_not_utf_8_and_has_no_byte_order_mark_is_refused(tmp_path, encoding, line):
+    with pytest.raises(Failure, match=f"is not UTF-8 in line {line}"):
         saved(tmp_path / "tab", "# für\n@daily für\n".encode(encoding))
+
+
+def test_an_import_from_all_machines_fails_if_it_cannot_read_every_crontab(cli, agent, monkeypatch):
+    """One machine hides a crontab from its agent, the run fails on another, and a third is offline."""
+    executions = [
+        {"node_name": "one", "id": "1", "status": "success"},
+        {"node_name": "two", "id": "2", "status": "lost", "reason": "no response"},
+    ]
+    agent.will_respond("POST", "/v1/exec", Reply(200, {"name": "exec"}, {"X-Meshcron-Run": "run"}))
+    agent.will_respond("GET", "/v1/runs/run", Reply(200, executions, {OVER: "true"}))
+    agent.will_respond("GET", "/v1/members", Reply(200, [{"Name": "three", "statusText": "failed"}]))
+    monkeypatch.setattr(Client, "output", lambda *_: [b"debian UTC\n     /etc/cron.d/private\n"])
+    done = cli("import", "crontab", "--all-agents", "--yes")
+    assert done.exit_code == 2
+    assert "/etc/cron.d/private on one is skipped: only root can read it. Import it there with sudo" in done.stderr
+    assert "every crontab on two is skipped: lost: no response" in done.stderr
+    assert "every crontab on three is skipped: its status is failed" in done.stderr
 
 
 def test_an_imported_dkron_http_job_gets_no_shell_setting() -> None:
