@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 
-_QUOTED_ARGUMENT = re.compile(r"""(?:'[^']*'|"'"|[\w@%+=:,./-])++""")
+_QUOTED_ARGUMENT = re.compile(r"""(?>'[^']*'|"'"|[\w@%+=:,./-])++""")
 """One argument that is quoted so that it is the same with and without a shell."""
 
 

@@ -97,9 +97,9 @@ def check_ofelia_labels(data: bytes) -> bool:
 
 CRONTABS = [
     "MAILTO=ops@example.org\nPATH='/bin'\n0 3 * * 1-5 root backup%in%put\n",
-    "CRON_TZ=Europe/Berlin\n*/5 1-3,7 */2 jan-mar sun root x\n",
+    "*/5 1-3,7 */2 jan-mar sun root x\nCRON_TZ=Europe/Berlin\n@daily root y\n",
     "@reboot root x\n#0 1 * * * root y\n@daily root z\n",
-    "SHELL=/bin/bash\nRANDOM_DELAY=5\n-0~30 2 1-7 * 7 -n root [ $(date +\\%u) = 1 ] && x\n0 0 * * * root y\n",
+    "SHELL=/bin/bash\n0 0 * * * root y\nRANDOM_DELAY=5\n-0~30 2 1-7 * 7 -n root [ $(date +\\%u) = 1 ] && x\n",
     "0 3 * * * root flock -n /lock pg_dump | grep x\n",
 ]
 
@@ -147,6 +147,7 @@ TARGETS = {
         [
             "text.cron.crontab",
             "text.cron.crontab_schedules",
+            "text.cron.crontab_shell",
             "text.cron.cron_environment",
             "service.actions.crontab_import",
             "service.actions.crontab_environment",

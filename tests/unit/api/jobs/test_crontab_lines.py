@@ -7,6 +7,7 @@ from msgspec.structs import asdict
 
 from meshcron.domain.model import Job
 from meshcron.service.crontab_lines import LineMark
+from meshcron.service.edits import with_current_state
 from tests.unit.api.samples import imported
 
 TEXT = "MAILTO=ops\nDIR=/srv\n0 3 * * * test -e flag && tidy\n"
@@ -66,10 +67,11 @@ def test_an_export_has_the_line_so_that_the_job_can_be_renamed_in_a_file(admin, 
 
 
 def test_a_job_that_was_corrected_before_it_had_a_mark_is_found(admin, cluster):
-    fields = {"schedule": "0 3 * * *", "command": "if test -e flag; then tidy; fi", "env": {"DIR": "/srv"}}
+    env = MACHINE | {"DIR": "/srv", "MAILTO": "ops"}
+    fields = {"schedule": "0 3 * * *", "command": "if test -e flag; then tidy; fi", "env": env}
     cluster.add_job("old", **fields, tags={"meshcron.host": "agent1"}, metadata={"meshcron.source": "crontab"})
     assert match(admin) == ("same", "old")
-    admin("PATCH", "/v1/jobs/old", {"schedule": "@hourly"})
+    admin("PATCH", "/v1/jobs/old", {"schedule": "@hourly", "env": {"DIR": "/data"}})
     assert match(admin) == ("same", "old")
 
 
@@ -85,6 +87,11 @@ def test_lines_that_differ_only_in_a_variable_keep_their_own_jobs(admin):
     admin("PATCH", "/v1/jobs/dump-agent1-2", {"env": {"DB": "c"}})
     found = [(line["kind"], line["job"]["name"]) for line in imported(admin, text, user="root") if line["job"]]
     assert found == [("same", "dump-agent1"), ("same", "dump-agent1-2")]
+
+
+def test_a_revert_keeps_the_line_that_a_job_remembers_now():
+    old, current = (Job(name="a", schedule="@daily", metadata={"meshcron.line": mark}) for mark in ("1.2@a", "3.4@a"))
+    assert with_current_state(old, current) == current
 
 
 def test_the_mark_of_a_line_never_changes():
