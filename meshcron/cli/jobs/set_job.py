@@ -15,6 +15,7 @@ from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.containers import NOT_ALL, resolved
+from meshcron.cli.jobs.imported_shell import command_changes
 from meshcron.cli.jobs.job_options import (
     COMMON_SETTINGS,
     ONE_TAKES_NO_NAME,
@@ -121,7 +122,8 @@ def set_(
     request = take_request(changes)
     refuse_command(request, has_command=COMMAND in ctx.meta)
     if COMMAND in ctx.meta:
-        changes |= without_request(get_job(client, name))
+        stored = get_job(client, name)
+        changes |= without_request(stored) | command_changes(client, stored, changes)
     elif request or without_headers:
         changes |= request_fields(request, get_job(client, name), without_headers)
     if on_one_machine is not None:
