@@ -36,6 +36,6 @@ def cluster_of_three(machines):
             machine.run("umask 077; cat >/etc/meshcron/cluster.key", stdin=key)
         machine.run("meshcron install")
     wait_for(lambda: three[0].json("meshcron status --json")["mesh"]["voters"] == 3, "three voters", 90)
-    three[0].run("meshcron add backup '30 2 * * *' -- true")
+    three[0].run("meshcron add backup '30 2 * * *' --all -- true")
     assert "machine_down" in three[0].run(f"meshcron notify add ops {machines.webhook.url}")
     return three

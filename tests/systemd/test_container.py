@@ -111,7 +111,7 @@ def test_containerized_agent_runs_and_stops_jobs_in_other_containers(machines):
     assert host.run(f"{meshcron} output {job['name']}") == "app\n"
     assert host.run("pgrep -af ^sleep | cut -d' ' -f2-") == "sleep 86400\n"
 
-    assert "--tz Asia/Tokyo" in host.run(f"{meshcron} add local '0 3 * * *' -- true")
+    assert "03:00 Asia/Tokyo" in host.run(f"{meshcron} add local '0 3 * * *' -- true")
     host.run(f"{meshcron} add zone @yearly -- 'date +%Z'")
     assert host.run(f"{meshcron} run zone --wait") == "JST\n"
     assert "docker restart meshcron" in host.run(f"{meshcron} config set run_as nobody 2>&1")

@@ -1,33 +1,24 @@
-"""An example with a time of day has a time zone. Without one, a pasted job would run at that time in UTC."""
+"""An example of a job file with a time of day has a time zone. Without one, the job would run at that time in UTC."""
 
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
 import pytest
 
 from meshcron.cli.jobs.typed_schedule import needs_zone
-from meshcron.cli.root import root
-from tests.unit.cli.command_tree import leaves
 
 ROOT = Path(__file__).parents[2]
 FILES = [ROOT / "README.md", *(ROOT / "docs").glob("*.md"), *filter(Path.is_file, (ROOT / "conf").rglob("*"))]
 
-QUOTED = r"""('[^']*'|"[^"]*"|@\w+)"""
-COMMAND = re.compile(rf"meshcron (?:monitor )?add \S+ {QUOTED}[^`\n]*")
 JOB_FILE = re.compile(r"^ *```(?:yaml|toml|json)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 SCHEDULE_KEY = re.compile(r"""\bschedule"? ?[:=] ("[^"]*"|'[^']*'|[^\n#]*)""")
 
 
 def without_zone(text: str) -> Iterator[str]:
-    """Yield the commands and job files in a text that need a time zone and lack one."""
-    for found in COMMAND.finditer(re.sub(r"\\\n", " ", text)):
-        if needs_zone(shlex.split(found[1])[0]) and not re.search(r"--tz |--timezone ", found[0]):
-            yield found[0]
+    """Yield the job files in a text that need a time zone and lack one."""
     for file in JOB_FILE.findall(text):
         timed = [one for one in SCHEDULE_KEY.findall(file) if needs_zone(one.strip("'\" "))]
         if len(timed) > len(re.findall(r"\btimezone\b|<<: ", file)):
@@ -37,9 +28,7 @@ def without_zone(text: str) -> Iterator[str]:
 @pytest.mark.parametrize(
     ("text", "count"),
     [
-        ("meshcron add a '0 3 * * *' -- true\nmeshcron monitor add b @daily\nmeshcron add c '@at 22:00' -- x", 3),
-        ("`meshcron add a '0 3 * * *'` and `--tz local`", 1),
-        ("meshcron add a @daily \\\n  --tz local -- true\nmeshcron add b @hourly -- true", 0),
+        ("```yaml\n- schedule: '@hourly'\n```", 0),
         ("```yaml\n- schedule: 0 3 * * *\n  timezone: UTC\n- schedule: '@daily'\n```", 1),
     ],
 )
@@ -48,6 +37,5 @@ def test_the_documentation_check_detects_examples_without_a_time_zone(text: str,
 
 
 def test_examples_with_a_time_of_day_have_a_time_zone() -> None:
-    texts = {name: one.get_help(click.Context(one, terminal_width=1000)) for name, one in leaves(root)}
-    texts |= {str(file.relative_to(ROOT)): file.read_text(encoding="utf-8") for file in FILES}
+    texts = {str(file.relative_to(ROOT)): file.read_text(encoding="utf-8") for file in FILES}
     assert [f"{name}: {example}" for name, text in texts.items() for example in without_zone(text)] == []

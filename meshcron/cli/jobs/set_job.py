@@ -24,11 +24,14 @@ from meshcron.cli.jobs.job_options import (
     given_fields,
     one_of,
     option,
+    refuse_late_event,
+    refuse_other_count,
     refuse_unquoted_pipe,
     settings,
     with_options,
 )
-from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
+from meshcron.cli.jobs.job_times import LIMITS, exact_times, zone_after
+from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
 from meshcron.cli.jobs.saved import WITH_HINTS, print_saved, warn
 from meshcron.cli.jobs.typed_schedule import (
@@ -37,9 +40,7 @@ from meshcron.cli.jobs.typed_schedule import (
     refuse_command_in,
     reject_informal,
     reject_unquoted,
-    with_exact_time,
 )
-from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.model import HOST_TAG, OS_TAG
 
@@ -50,7 +51,12 @@ meshcron set backup -- bash -o pipefail -c \\
     'pg_dumpall | zstd >/srv/db.new && mv /srv/db.new /srv/db.zst'
 """
 
-COMMON = {"--schedule": "When the job runs.", **COMMON_SETTINGS, "--clear": "Reset an option to its default."}
+COMMON = {
+    "--schedule": "When the job runs.",
+    **COMMON_SETTINGS,
+    "--tz": "The time zone of the schedule.",
+    "--clear": "Reset an option to its default.",
+}
 """The options with which the help begins."""
 
 COMMAND = "meshcron.command"
@@ -106,8 +112,10 @@ def set_(
     --tag, --env, --meta, --secret and --header change only the keys that they name. Other repeatable options, such as
     --parent, replace the whole list. --http replaces the command of a job, and a command replaces its request.
     """
-    changes: Job = given_fields(fields, screen)
+    changes: Job = given_fields(fields)
     check_agent_supports(client, changes)
+    if "notify" in changes and is_monitor(get_job(client, name)):
+        refuse_late_event(changes)
     if schedule is not None:
         reject_informal(schedule)
         refuse_command_in(schedule, name, exists=True)
@@ -117,8 +125,8 @@ def set_(
     without_headers = [key for arg, key in map(_option_and_key, clear) if arg == "header"]
     for cleared in clear:
         _clear(client, name, changes, cleared, fields)
-    if schedule is not None and has_informal_time(schedule):
-        changes["schedule"] = with_exact_time(screen, schedule, _zone(get_job(client, name), changes))
+    if has_informal_time(schedule or "") or any(map(changes.get, LIMITS)):
+        changes |= exact_times(screen, changes, zone_after(get_job(client, name), changes))
     request = take_request(changes)
     refuse_command(request, has_command=COMMAND in ctx.meta)
     if COMMAND in ctx.meta:
@@ -131,7 +139,7 @@ def set_(
     if changes.get("container"):
         changes["container"] = resolved(client, changes["container"], _tags_after(get_job(client, name), changes))
     if not changes:
-        raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *' --tz local", ctx)
+        raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
     try:
         response = client.call("PATCH", url_path("jobs", name), query=WITH_HINTS, body=changes)
     except ApiFailure as error:
@@ -147,14 +155,6 @@ def _tags_after(stored: Job, changes: Job) -> dict[str, str]:
     if (changed := changes.get("tags", {})) is None:
         return {}
     return {key: value for key, value in (stored["tags"] | changed).items() if value is not None}
-
-
-def _zone(stored: Job, changes: Job) -> str:
-    """The time zone for a new schedule: the one that is set or cleared with it, else the job's. "" if there is none."""
-    if "timezone" in changes:
-        return changes["timezone"] or ""
-    has_prefix = "TZ=" in stored["schedule"] and "TZ=" not in changes["schedule"]
-    return zone_of(stored["schedule"], "") if has_prefix else str(stored["timezone"])
 
 
 def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) -> None:
@@ -190,6 +190,9 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
     field = fields[arg]
     if key and field.startswith(PREFIX):
         raise Failure(f"--clear: {arg} has no keys. Try: --clear {arg}", USAGE)
+    given = (changes.get(field) or {}).get(key) if key and isinstance(changes.get(field), dict) else changes.get(field)
+    if given is not None and not isinstance(given, dict):
+        raise Failure(f"--clear {cleared} contradicts the value that is given for it. Remove one of them", USAGE)
     if key:
         changes.setdefault(field, {})[key] = None
     elif isinstance(changes.get(field), dict):  # all keys go but those that are named
@@ -202,6 +205,7 @@ def _placed(client: Client, stored: Job, changes: Job, *, on_one_machine: bool) 
     """The tags that --one or --all gives a job, together with the other changed tags."""
     if not on_one_machine and (stored | changes).get("container"):
         raise Failure(f"{NOT_ALL}. To follow it among all machines, use --clear tag", USAGE)
+    refuse_other_count(changes, on_one_machine=on_one_machine)
     changed: Job | None = changes.get("tags", {})
     if changed is None:  # --clear tag
         changed = dict.fromkeys(stored["tags"])

@@ -26,3 +26,11 @@ def test_the_description_of_a_job_can_be_shown_and_searched_and_exported(cli, tm
     assert "description" not in cli("show", "a").stdout
     cli("apply", str(file))
     assert cli("export").stdout == file.read_text()
+
+
+def test_a_description_that_cannot_be_saved_is_refused(cli):
+    cli("add", "a", "@daily", "--description", "kept", "--", "true")
+    before = cli("export").stdout
+    for command in ("add b @daily true", "monitor add b @daily", "set a --retries 1"):
+        assert "description: " in cli(*command.split(), "--description", "x" * 2001, code=2).stderr
+    assert cli("export").stdout == before

@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.unit.cli.conftest import make_job
+
 SELECTING = ["ls {}", "pause {}", "resume {}", "exec {} -- true"]
 
 
@@ -11,16 +13,49 @@ def warnings(cli, command, options):
 
 
 @pytest.mark.parametrize("command", ["add a @daily {} -- true", "set a {}", *SELECTING])
-def test_a_tag_that_a_later_one_replaces_gets_a_warning(cli, command):
-    assert warnings(cli, command, "--tag role=web --tag role=db") == [
-        "warning: --tag role=web is ignored, because only the last value of a key counts: role=db"
-    ]
-    assert warnings(cli, command, "--tag role=db --tag site=a --tag role=db") == []
+def test_two_values_for_one_tag_are_refused(cli, agent, command):
+    result = cli(*command.format("--tag role=web --tag role=db").split())
+    assert (result.exit_code, agent.requests) == (2, [])
+    assert "role is given with several values; a machine has only one" in result.stderr
 
 
-def test_the_last_value_counts_and_a_variable_is_overridden_without_a_warning(cli, agent):
-    assert len(warnings(cli, "add a @daily {} -- true", "--tag r=a --tag r=b --env A=1 --env A=2")) == 1
-    assert (agent.jobs["a"]["tags"], agent.jobs["a"]["env"]) == ({"r": "b"}, {"A": "2"})
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("add a @daily --env A=1 --env A=2 -- true", "A is given with several values"),
+        ("run a --env A=1 --env A=2", "A is given with several values"),
+        ("set a --meta team=a --meta team=b", "team is given with several values"),
+        ("set a --secret S --secret S:file", "S is given as a variable and as a file"),
+        ("set a --notify after=2 --notify after=3", "after is given with several values"),
+        ("set a --notify ops --notify none", '"none" contradicts the other receivers'),
+        ("set a --tz UTC --timezone=Asia/Tokyo", "--tz / --timezone takes one value"),
+        ("set a --one --all", "--one and --all contradict each other"),
+        ("set a --timeout 1h --clear timeout", "--clear timeout contradicts the value"),
+        ("set a --env A=1 --clear env.A", "--clear env.A contradicts the value"),
+        ("add a @daily --on one --tag meshcron.host=two -- true", "name different machines"),
+        ("add a @daily --one --tag role=web:3 -- true", "--one contradicts the count :3"),
+        ("set a --all --tag role=web:2", "--all contradicts the count :2"),
+        ("add a @daily --http http://a.test --http http://b.test", "--http takes one value"),
+        ("monitor add b @daily --grace 1h --grace 2h", "--grace takes one value"),
+        ("monitor add b @daily --notify on=late", "a monitor is never late"),
+        ("set router --notify on=late,failure", "a monitor is never late"),
+        ("history --since 1h --since 2h", "--since takes one value"),
+        ("token add ci --role viewer --role admin", "--role takes one value"),
+        ("--data-dir /a ls --data-dir /b", "--data-dir takes one value"),
+    ],
+)
+def test_an_option_that_would_be_dropped_is_refused(cli, agent, line, cause):
+    agent.jobs |= {"a": make_job("a"), "router": make_job("router", executor="monitor")}
+    result = cli(*line.split())
+    assert (result.exit_code, [request for request in agent.requests if request.method != "GET"]) == (2, [])
+    assert cause in result.stderr
+
+
+def test_the_same_value_and_the_options_of_the_command_may_be_repeated(cli, agent):
+    options = "--tag role=db --user ann --tag role=db --user ann -- tool --user a --user b"
+    assert cli("add", "a", "@daily", *options.split()).exit_code == 0
+    job = agent.jobs["a"]
+    assert (job["tags"], job["run_as_user"], job["command"]) == ({"role": "db"}, "ann", "tool --user a --user b")
 
 
 @pytest.mark.parametrize("command", SELECTING)

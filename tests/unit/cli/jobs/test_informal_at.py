@@ -73,8 +73,9 @@ def test_an_informal_at_time_uses_the_zone_of_the_job(at, agent, args, configure
 
 
 @pytest.mark.parametrize("here", ["Europe/Berlin"], indirect=True)
-def test_a_hint_points_out_that_the_default_zone_is_utc(at, here):
-    hint = at(NOON, "next '@at 22:00'", TZ=here).stderr
+def test_a_hint_points_out_that_a_job_without_a_zone_is_in_utc(at, agent, here):
+    agent.jobs["x"] = make_job("x")
+    hint = at(NOON, "set x --schedule '@at 22:00'", TZ=here).stderr
     assert hint == (
         '"22:00" in UTC is 2027-01-15 22:00:00 +00:00, 23:00 here (in 11h); for local time add --tz Europe/Berlin\n'
     )

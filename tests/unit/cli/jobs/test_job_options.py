@@ -38,11 +38,11 @@ def test_the_cli_refuses_a_job_option_that_an_older_agent_would_ignore(
 
 
 def test_the_first_screen_of_help_is_enough_for_a_nightly_job(cli, agent):
-    """The first example in the help of `add` is a working nightly job with a time zone on one machine, and its options
+    """The first example in the help of `add` is a working nightly job in local time on one machine, and its options
     are listed on the first screen."""
     screen = "\n".join(cli("add", "--help", env={"COLUMNS": "80"}).stdout.splitlines()[:40])
     example = next(line for line in screen.replace("\\\n", "").splitlines() if line.startswith("  meshcron add"))
-    assert cli(*shlex.split(example)[1:]).exit_code == 0
+    assert cli(*shlex.split(example)[1:], env={"TZ": "Europe/Berlin"}).exit_code == 0
     job = agent.jobs["backup"]
     assert (job["schedule"], job["timezone"], job["tags"]) == ("0 3 * * *", "Europe/Berlin", {"meshcron.host": "nas"})
     assert "minute hour day month weekday" in screen

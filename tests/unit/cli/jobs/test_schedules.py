@@ -136,7 +136,7 @@ def test_an_unquoted_schedule_or_a_crontab_line_gets_a_hint(cli: Any, command: s
     """The error explains the quoting or where the command belongs, instead of blaming a cron field."""
     message = f"put the schedule in quotes. Try: meshcron {command} "
     assert f"{message}'30 4 * * *'\n" in cli(command, "30", "4", "*", "*", "*", env=NO_AGENT).stderr
-    assert f"{message}'0 3 * * *' --tz local\n" in cli(command, "30", "4", "docs", "tests", "docs", env=NO_AGENT).stderr
+    assert f"{message}'0 3 * * *'\n" in cli(command, "30", "4", "docs", "tests", "docs", env=NO_AGENT).stderr
     line = cli(command, "0 3 * * * /usr/bin/backup", env=NO_AGENT)
     assert (line.exit_code, "put the command after --" in line.stderr) == (2, True)
 

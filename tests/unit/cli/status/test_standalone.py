@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.base import client
-from meshcron.cli.jobs import add
+from meshcron.cli.jobs import placement
 from meshcron.cli.status.standalone import LOCAL_COMMANDS
 from meshcron.formats.protocol import PROTOCOL
 from tests.unit.cli.conftest import Reply, make_execution, make_job, make_member, refused
@@ -117,11 +117,11 @@ def test_add_refuses_to_combine_the_options_standalone_and_one(cli: Any, agent: 
 
 
 @pytest.mark.usefixtures("supported")
-@pytest.mark.parametrize(("typed_input", "tags"), [("this\n", {"meshcron.host": "one"}), ("\n", {})])
+@pytest.mark.parametrize(("typed_input", "tags"), [("this\n", {"meshcron.host": "one"}), ("all\n", {})])
 def test_the_add_prompt_for_a_standalone_job_offers_the_local_machine(
     cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch, typed_input: str, tags: Any
 ) -> None:
-    monkeypatch.setattr(add, "_on_a_terminal", lambda: True)
+    monkeypatch.setattr(placement, "_on_a_terminal", lambda: True)
     agent.members.append(make_member("nas"))
     cli("add", "backup", "@daily", "--standalone", "--", "true", input=typed_input)
     assert agent.jobs["backup"]["tags"] == tags
