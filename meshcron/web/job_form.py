@@ -132,6 +132,7 @@ def _format_hint(field: Field) -> object:
         case types.Map(of):
             return " Separate them with spaces." + (" Add :file to a name for a file." if of == "secrets" else "")
         case types.Time():
-            return " A time without an offset is UTC."
+            last_day = " A date includes that whole day." if field.key == "expires_at" else ""
+            return f" A date or time without an offset is in the job's time zone.{last_day}"
         case _:
             return ""

@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from playwright.sync_api import Browser, Page, expect
 
 from meshcron.domain.model import Limits
+from tests.browser.conftest import overview
 from tests.browser.demo import DemoCluster, served, signed_in
 from tests.browser.screenshots import problems
+from tests.integration.agent.real_agent import RealAgent
 
 pytestmark = pytest.mark.browser
 
@@ -93,6 +95,26 @@ def test_a_job_can_be_created_with_yaml_and_form_controls(phone: Page, cluster: 
     phone.wait_for_url("**/ui/jobs/new")
     job = cluster.views["new"].job
     assert (job.timezone, job.tags, job.shell, job.ephemeral) == ("Asia/Tokyo", {"meshcron.os": "linux:1"}, False, True)
+
+
+def test_a_job_runs_from_its_first_to_its_last_day_in_its_own_zone_on_the_only_machine(chromium, tmp_path):
+    agent = RealAgent(tmp_path / "data", "--name", "nas")
+    agent.start()
+    try:
+        with overview(chromium, agent) as page:
+            page.goto(f"{agent.url}/ui/new")
+            open_all(page)
+            typed = {"name": "fair", "schedule": "0 21 * * *", "command": "date", "starts_at": "2040-02-01"}
+            for name, text in (typed | {"expires_at": "2040-02-03", "timezone": "America/New_York"}).items():
+                page.locator(f".editor [name={name}]").fill(text)
+            expect(page.locator("ol.next li")).to_have_text([re.compile(rf"21:00\s+\w+ {day} Feb") for day in "123"])
+            page.get_by_role("button", name="Create job").click()
+            page.wait_for_url("**/ui/jobs/fair")
+        job = agent.call("GET", "/v1/jobs/fair")
+        assert (job["next"], job["expires_at"]) == ("2040-02-02T02:00:00Z", "2040-02-04T04:59:59Z")
+        assert job["tags"] == {"meshcron.host": "nas"}
+    finally:
+        agent.stop()
 
 
 def test_editing_one_field_in_a_browser_changes_no_other_field(phone: Page, cluster: DemoCluster) -> None:
