@@ -37,7 +37,7 @@ def script(request, agent, tmp_path):
         for program in "dirname", "grep", "readlink", "sed", "sleep", "stat":
             (tmp_path / program).symlink_to(required("busybox"))
         variables |= {"PATH": tmp_path, "BASH_COMPAT": "3.2"}
-    yield lambda *arguments: run(*arguments, **variables)
+    yield lambda *arguments, **more: run(*arguments, **variables, **more)
     for name in agent.jobs():
         agent.call("DELETE", f"/v1/jobs/{name}")
 
@@ -95,13 +95,71 @@ def test_a_saved_list_of_jobs_is_restored_from_a_form_or_a_plain_body(script, ag
 
 def test_replacing_a_job_warns_only_if_it_loses_all_its_tags(script, agent):
     def warnings(*tags):
-        return json.loads(script("job-add", "a", "@manually", "true", *tags).stdout).get("warnings", [])
+        return json.loads(script("job-add", "--replace", "a", "@manually", "true", *tags).stdout).get("warnings", [])
 
     assert warnings("role=db") == []
     assert warnings("meshcron.host=db1") == []
     assert warnings() == ["the job was replaced as a whole, so it has lost the fields that were not given: tags"]
     assert not agent.call("GET", "/v1/jobs/a")["tags"]
     assert warnings() == []
+
+
+def test_an_existing_job_is_not_replaced_by_accident(script, agent):
+    agent.add("a", command="backup", run_as_user="nobody", tags={"role": "db"})
+    before = script("job-show", "a").stdout
+    done = script("job-add", "a", "@daily", "true")
+    assert (done.returncode, done.stdout, script("job-show", "a").stdout) == (2, "", before)
+    assert done.stderr.endswith('job-add: the job "a" already exists. To overwrite the whole job, add --replace\n')
+
+
+@pytest.mark.parametrize(
+    ("options", "schedule", "variables", "zone"),
+    [
+        ([], "0 3 * * *", {"TZ": "Europe/Berlin"}, "Europe/Berlin"),
+        ([], "0 3 * * *", {"TZ": ":/usr/share/zoneinfo/Asia/Tokyo"}, "Asia/Tokyo"),
+        ([], "0 3 * * *", {"TZ": "UTC0"}, ""),
+        ([], "0 3 * * *", {"TZ": "Europe/Berlin", "MESHCRON_JOB_TIMEZONE": "UTC"}, "UTC"),
+        ([], "TZ=Asia/Tokyo 0 3 * * *", {"TZ": "Europe/Berlin"}, ""),
+        ([], "@every 1h", {"TZ": "CET-1"}, ""),
+        (["--tz", "Asia/Tokyo"], "0 3 * * *", {"TZ": "CET-1"}, "Asia/Tokyo"),
+        (["--replace"], "0 3 * * *", {"TZ": "Europe/Berlin"}, "Europe/Berlin"),
+    ],
+)
+def test_a_new_job_gets_the_time_zone_of_the_machine(script, options, schedule, variables, zone):
+    done = script("job-add", *options, "a", schedule, "true", "role=db", **variables)
+    assert (done.stderr, json.loads(done.stdout)["timezone"]) == ("", zone)
+
+
+def test_the_configured_time_zone_takes_precedence_over_that_of_the_machine(script, tmp_path):
+    (tmp_path / "meshcron.toml").write_text('job_timezone = "Asia/Tokyo"\n')
+    (tmp_path / "conf.d").mkdir()
+    (tmp_path / "conf.d/zone.toml").write_bytes(b"\xef\xbb\xbfjob_timezone = 'UTC' # as before\r\n# job_timezone = ''")
+    done = script("job-add", "a", "@daily", "true", TZ="Europe/Berlin", MESHCRON_CONFIG=tmp_path / "meshcron.toml")
+    assert json.loads(done.stdout)["timezone"] == "UTC"
+
+
+@pytest.mark.parametrize(
+    ("stored", "zone"),
+    [({}, ""), ({"timezone": "Asia/Tokyo"}, "Asia/Tokyo"), ({"schedule": "CRON_TZ=Asia/Tokyo @daily"}, "Asia/Tokyo")],
+)
+def test_a_replaced_job_keeps_its_time_zone(script, agent, stored, zone):
+    agent.add("a", **stored)
+    done = script("job-add", "--replace", "a", "0 3 * * *", "true", TZ="Europe/Berlin")
+    assert json.loads(done.stdout)["timezone"] == zone
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("a @daily true", "the time zone of this machine has no name"),
+        ("a @hourly true role=web role=db", "no machine can have both role=web and role=db"),
+        ("--tz UTC --tz Asia/Tokyo a @daily true", "--tz takes one time zone"),
+        ("a @daily true --tz=UTC", "put --tz before NAME"),
+    ],
+)
+def test_a_job_that_would_run_at_another_time_or_place_is_refused(script, agent, line, cause):
+    done = script("job-add", *line.split(), TZ="CET-1")
+    assert (done.returncode, cause in done.stderr, agent.jobs()) == (2, True, [])
 
 
 def test_showing_toggling_and_removing_a_job_print_one_line(script, agent):
