@@ -12,9 +12,9 @@ from meshcron.cli.base.screen import listed
 from meshcron.cli.jobs.containers import NOT_ALL, machine_with
 from meshcron.cli.jobs.job_options import one_of
 from meshcron.cli.jobs.jobs import LEFT, Job, find_job, is_monitor
+from meshcron.domain.constants import PROJECT_SEPARATOR
 from meshcron.domain.model import HOST_TAG, without_counts
 from meshcron.formats.api_constants import MANUALLY
-from meshcron.formats.containers import PROJECT_SEPARATOR
 
 
 def machines(client: Client) -> list[str]:

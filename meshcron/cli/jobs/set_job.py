@@ -202,14 +202,16 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
 
 
 def _placed(client: Client, stored: Job, changes: Job, *, on_one_machine: bool) -> Job:
-    """The tags that --one or --all gives a job, together with the other changed tags."""
+    """The tags that --one or --all gives a job, together with the other changed tags. Both replace a stored --on."""
     if not on_one_machine and (stored | changes).get("container"):
         raise Failure(f"{NOT_ALL}. To follow it among all machines, use --clear tag", USAGE)
     refuse_other_count(changes, on_one_machine=on_one_machine)
     changed: Job | None = changes.get("tags", {})
     if changed is None:  # --clear tag
         changed = dict.fromkeys(stored["tags"])
-    wanted = _tags_after(stored, changes)
+    if HOST_TAG in stored["tags"]:
+        changed = {HOST_TAG: None} | changed
+    wanted = _tags_after(stored, {"tags": changed})
     if on_one_machine:
         return changed | one_of(client, wanted)
     every: Job = {key: value.rpartition(":")[0] or value for key, value in wanted.items()}

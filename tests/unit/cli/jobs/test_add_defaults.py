@@ -72,6 +72,21 @@ def test_a_job_stays_on_the_only_machine(saved, agent, args):
 
 
 @pytest.mark.parametrize(
+    ("options", "tags"),
+    [
+        ("--all", {}),
+        ("--one", {"meshcron.os": "linux:1"}),
+        ("--all --tag role=web", {"role": "web"}),
+        ("--all --on two", {"meshcron.host": "two"}),
+    ],
+)
+def test_a_job_can_leave_its_first_machine_later(saved, agent, options, tags):
+    saved("add a @daily true")
+    agent.members.append(make_member("two"))
+    assert saved(f"set a {options}")["tags"] == tags
+
+
+@pytest.mark.parametrize(
     ("args", "options"),
     [
         ("@daily", "--on NAME, --tag KEY=VALUE, --one or --all"),
