@@ -65,7 +65,7 @@ def test_a_job_and_its_failure_take_one_line_whatever_their_text(script, agent):
 
 def test_the_warnings_of_a_job_follow_its_line(script, agent):
     warnings = agent.add("a", tags={"role": "none"})["warnings"]
-    added = rows(script("job-add", "--short", "a", "@manually", "true", "role=none"))
+    added = rows(script("job-add", "--short", "--replace", "a", "@manually", "true", "role=none"))
     assert added[1:] == [["Runs on: role=none"], *([f"warning: {text}"] for text in warnings)]
 
 
