@@ -94,7 +94,7 @@ def test_an_engine_that_cannot_list_its_containers_fails_the_import(cli, contain
 
 def test_an_ofelia_import_never_replaces_an_existing_job(cli, containers):  # noqa: F811
     """An existing job is unchanged by a second import, and by a label that results in the same job name."""
-    cli("add", "db-own", "@daily", "--disabled", "--", "true")
+    cli("add", "db-own", "@daily", "--all", "--disabled", "--", "true")
     containers({"db": labels(dump=DUMP, **{"a-b": DUMP})})
     cli("import", "ofelia", "--yes")
     before = jobs(cli)

@@ -16,12 +16,12 @@ __all__ = ["api", "cli"]
 
 def test_the_job_commands_work_from_add_to_rm(cli: Cli) -> None:
     """The commands for jobs and runs understand the responses of the API, and print them as text or as JSON."""
-    cli("add", "life", "@every 10s", "--env", "A=1", "--timeout", "90s", "--", "echo", "a b")
+    cli("add", "life", "@every 10s", "--env", "A=1", "--timeout", "90s", "--all", "--", "echo", "a b")
     assert data(cli("show", "life", "--json"))["command"] == "echo 'a b'"
     assert data(cli("show", "life", "--json"))["timeout"] == "1m30s"
     assert "life" in cli("ls", "li").stdout
     assert "timeout" in cli("show", "life").stdout
-    assert "already exists" in cli("add", "life", "@daily", "--", "true", code=2).stderr
+    assert "already exists" in cli("add", "life", "@daily", "--all", "--", "true", code=2).stderr
     assert "takes effect at" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
     cli("run", "life", "--wait")
     assert "success" in cli("history", "life", "--since", "90000h").stdout
@@ -36,7 +36,7 @@ def test_the_job_commands_work_from_add_to_rm(cli: Cli) -> None:
 def test_ls_selects_jobs_by_owner_and_keeps_its_columns(cli: Cli) -> None:
     owners = {"owned-a": "billing", "owned-b": "billing-eu", "owned-c": ""}
     for name, owner in owners.items():
-        cli("add", name, "@manually", "--owner", owner, "--", "true")
+        cli("add", name, "@manually", "--owner", owner, "--all", "--", "true")
     assert [job["name"] for job in data(cli("ls", "--owner", "billing", "--json"))] == ["owned-a"]
     assert cli("ls", "--owner", "billing").stdout == cli("ls", "owned-a").stdout
     assert cli("ls", "owned", "--owner", "").stdout == cli("ls", "owned-c").stdout
@@ -69,7 +69,7 @@ def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
     ("args", "line"),
     [
         (
-            ["add", "a/b", "@daily", "--", "true"],
+            ["add", "a/b", "@daily", "--all", "--", "true"],
             (
                 "name: contains '/', which is not allowed; "
                 "use letters, digits, underscores, hyphens and dots, such as nightly-backup"
@@ -80,7 +80,7 @@ def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
             "tags.role: 'web:0' has no valid count after the colon; use a count from 1 to 1000000, such as \"web:2\"",
         ),
         (
-            ["add", "x", "@daily", "--env", "MESHCRON_JOB=x", "--", "true"],
+            ["add", "x", "@daily", "--env", "MESHCRON_JOB=x", "--all", "--", "true"],
             "env.MESHCRON_JOB: names that start with MESHCRON_ are set by the agent; rename it",
         ),
         (
@@ -88,7 +88,7 @@ def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
             '--since: "soon" is not a time. Try: 2h, yesterday, 2030-01-31 or "2030-01-31 20:00"',
         ),
         (
-            ["add", "x", "60 * * * *", "--", "true"],
+            ["add", "x", "60 * * * *", "--all", "--", "true"],
             "schedule: minute 60 is above 59 (column 3); use a value from 0 to 59",
         ),
     ],
@@ -102,7 +102,7 @@ def test_validation_errors_name_the_invalid_field(cli: Cli, args: list[str], lin
 def test_a_viewer_token_is_read_only_and_a_removed_token_is_refused(cli: Cli) -> None:
     secret = cli("token", "add", "looker", "--expires", "1d").stdout.strip()
     cli("ls", token=secret)
-    assert "editor" in cli("add", "x", "@daily", "--", "true", token=secret, code=5).stderr
+    assert "editor" in cli("add", "x", "@daily", "--all", "--", "true", token=secret, code=5).stderr
     assert "looker" in cli("token", "list").stdout
     cli("token", "rm", "looker")
     cli("ls", token=secret, code=5)
@@ -227,7 +227,7 @@ def test_the_prune_option_of_apply_keeps_and_lists_jobs_that_were_created_in_oth
         file.write_text(f"name: {name}\nschedule: '@daily'\ncommand: x\n")
         cli("apply", str(file), "--source", source)
     for name in ("p-added", "p-stays"):
-        cli("add", name, "@manually", "--", "true")
+        cli("add", name, "@manually", "--all", "--", "true")
     file.write_text(cli("export", "p-stays").stdout)
     warnings = cli("apply", str(file), "--prune", "--dry-run", "--source", "exported").stderr
     quiet = cli("apply", str(file), "--dry-run").stderr
