@@ -153,6 +153,7 @@ def test_a_replaced_job_keeps_its_time_zone(script, agent, stored, zone):
     [
         ("a @daily true", "the time zone of this machine has no name"),
         ("a @hourly true role=web role=db", "no machine can have both role=web and role=db"),
+        ("a @hourly true role=web,zone=a", "has several tags"),
         ("--tz UTC --tz Asia/Tokyo a @daily true", "--tz takes one time zone"),
         ("a @daily true --tz=UTC", "put --tz before NAME"),
     ],
