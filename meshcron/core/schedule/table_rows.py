@@ -24,6 +24,8 @@ _NOT_A_CELL = r"(?!(?:N/?[AV]|[A-Z/0]{3,8}[!?])(?:[\0\t;,|]|$)|[\0\t;,]\w\D*+$)"
 """A cell may begin with #: the error of a formula, such as #REF!, or the title of the row numbers."""
 _COMMENT_LINE = re.compile(rf'\s*"?#{_NOT_A_CELL}')
 _COMMENT = re.compile(rf"(?<![^\W\d])#(?!\d{{1,3}}\b){_NOT_A_CELL}(.*)")
+_HIDDEN_CELL = re.compile(r'^"?#{3,}"?[\t;,|]+"?\w|[\t;,|]"?#{3,}+"?(?:[\t;,|]|$)')
+"""What a spreadsheet shows instead of a date that does not fit its column. It would be read as a comment."""
 
 
 class Row(NamedTuple):
@@ -36,7 +38,7 @@ class Row(NamedTuple):
 
     def error(self, why: str, hint: str) -> InvalidRequest:
         """The error that refuses this row."""
-        return InvalidRequest("text", f"line {self.number}: {self.lines[0].strip()[:40]!a} {why}", hint)
+        return InvalidRequest("text", f"line {self.number}: {self.lines[0].strip()[:40]!r} {why}", hint)
 
 
 def read_rows(text: str) -> Iterator[Row]:
@@ -51,6 +53,10 @@ def read_rows(text: str) -> Iterator[Row]:
     def feed() -> Iterator[str]:
         for line in lines:
             row_lines.append(line)
+            if _HIDDEN_CELL.search(line) and not line.startswith("# "):
+                raise Row(number, [line], [], "").error(
+                    "has ### instead of a value", "widen that column, and save again"
+                )
             is_comment = len(row_lines) == 1 and _COMMENT_LINE.match(line)  # a quotation mark in it opens no cell
             yield "\n" if is_comment else f"{line}\n"
 

@@ -14,8 +14,13 @@ OBSERVED_DAYS_MAX = 3
 
 MONTH_DAYS_MAX = 31
 
-_MONTH_NAMES = "january february march april may june july august september october november december"
-_MONTHS = {name[:end]: month for month, name in enumerate(_MONTH_NAMES.split(), 1) for end in (3, None)} | {"sept": 9}
+_MONTH_NAMES = (
+    "january february march april may june july august september october november december",
+    "januar februar märz april mai juni juli august september oktober november dezember",
+)
+_MONTHS = {
+    name[:end]: month for names in _MONTH_NAMES for month, name in enumerate(names.split(), 1) for end in (3, None)
+} | {"mrz": 3, "sept": 9}
 _MONTH = rf"(?<![^\W\d])(?a:{'|'.join(_MONTHS)})(?![^\W\d])"
 _DAY = r"(?<!\d)(?:[0-2]?\d|3[01])(?!\d)"
 _SUFFIX = "(?:st|nd|rd|th)"
@@ -42,6 +47,9 @@ OTHER_DATE = re.compile(
 """What resembles a date in a format that DATE does not read."""
 
 WITHOUT_YEAR = re.compile(rf"(?P<link>{_LINK} ?(?:the )?)?(?P<in_words>{_DAY_AND_MONTH})", re.IGNORECASE)
+
+_NUMBERED_HOLIDAY = re.compile(r"(?<![\d.])[1-4]\. ?(?=Advent|\w{4,20}(?<!mon|ens|ers|rei|ams|onn)tag\b)")
+"""The number in a name such as "2. Weihnachtstag". Before a day of the week, it may be a day of the month."""
 
 _RANGE_LINK = re.compile(rf'"? ?(?:\.\.\.?|[/~\u2026{_DASH}]|--|to|{_UNTIL}) ?"?', re.IGNORECASE)
 _NOT_A_TIME = r"(?!:\d|\.(?:00|1[3-9]|[2-5]\d)|(?:-\d\d?)? ?(?:[ap]\.?m|h|uhr)\b)"
@@ -110,6 +118,7 @@ def other_days(rest: str, span: Span, cell: str) -> str:
 
     `cell` has the date as it was written. A number before it can be a day only if the date begins with its day.
     """
+    rest = _NUMBERED_HOLIDAY.sub("", rest)
     is_year_first = any(written["year_first"] or written["compact"] for written in DATE.finditer(cell))
     has_day_before = not is_year_first and _NUMBER_BEFORE.search(rest)
     has_later_day = any(int(day) > span.last.day for day in _LINKED_NUMBER.findall(rest))
@@ -134,7 +143,8 @@ def _continues(number: re.Match[str], last: date) -> bool:
 
 def _is_named_after(day: re.Match[str], span: Span) -> bool:
     """Whether a date without a year is one of the days, or the holiday for which they are a substitute."""
-    slack = OBSERVED_DAYS_MAX if not day["link"] and re.search(rf"\d{_SUFFIX}", day[0]) else 0
+    is_substitute = re.search(rf"\d{_SUFFIX}", day[0]) or "observed" in day.string.lower()
+    slack = OBSERVED_DAYS_MAX if is_substitute and not day["link"] else 0
     try:
         named_days = [_day_in_words(day["in_words"], end.year) for end in span]
     except ValueError:
