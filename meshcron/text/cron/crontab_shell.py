@@ -11,6 +11,9 @@ import shlex
 _QUOTED_ARGUMENT = re.compile(r"""(?>'[^']*'|"'"|[\w@%+=:,./-])++""")
 """One argument that is quoted so that it is the same with and without a shell."""
 
+_MORE_ARGUMENTS = re.compile(r" +[^\s&|;<>#]")
+_READS_ARGUMENTS = re.compile(r"\$\{?[0-9@*#]|\$argv|\bgetopts\b")
+
 
 def in_shell(shell: str, text: str) -> str:
     """The command that runs a text in a shell."""
@@ -24,6 +27,15 @@ def text_in(shell: str, command: str) -> str:
     return shlex.split(command)[-1] if is_call else ""
 
 
+def with_arguments_inside(shell: str, command: str) -> str:
+    """Correct `SHELL -c TEXT ARGUMENTS`, where the shell would drop the arguments. Any other command gives ""."""
+    call = f"{shlex.quote(shell)} -c "
+    text = _QUOTED_ARGUMENT.match(command, len(call)) if command.startswith(call) else None
+    if not text or _READS_ARGUMENTS.search(text[0]) or not _MORE_ARGUMENTS.match(command, text.end()):
+        return ""
+    return in_shell(shell, shlex.split(text[0])[0] + command[text.end() :])
+
+
 def new_command(typed: str, stored: str, shell: str, *, uses_shell: bool) -> dict[str, object]:
     """The changes that give an imported job a typed command, which means what it means to `add`, but in `shell`.
 
@@ -34,7 +46,8 @@ def new_command(typed: str, stored: str, shell: str, *, uses_shell: bool) -> dic
         return {"command": typed}
     if _is_script(typed):
         return {"command": typed, "shell": True}
-    return {"command": typed if text_in(shell, typed) else in_shell(shell, typed), "shell": False}
+    command = typed if text_in(shell, typed) else with_arguments_inside(shell, typed) or in_shell(shell, typed)
+    return {"command": command, "shell": False}
 
 
 def _is_script(command: str) -> bool:

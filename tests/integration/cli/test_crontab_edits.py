@@ -54,6 +54,9 @@ def assert_round_trip(machine, *names):
         (["cd $DIR\nrm a.old"], ["b b.old", "c.new"]),
         (["rm", "-f", "b b.old", "*.old"], ["a.old", "c.new"]),
         (["/bin/bash", "-c", "rm $DIR/c.*"], ["a.old", "b b.old"]),
+        (["/bin/bash -c rm a.old"], ["b b.old", "c.new"]),
+        (["/bin/bash -c 'rm $DIR/a.*' c.new"], ["b b.old"]),
+        (["/bin/bash -c 'rm $1' rm c.new"], ["a.old", "b b.old"]),
         (['/bin/bash -c "rm a.old" && rm c.new'], ["b b.old"]),
     ],
 )
@@ -147,3 +150,23 @@ def test_a_job_remembers_its_line_if_a_file_without_the_mark_replaces_it(machine
 def test_take_over_makes_the_stored_jobs_standalone_if_it_is_asked_to(machine):
     import_(machine, "--take-over", "--standalone")
     assert [job["standalone"] for job in jobs(machine).values()] == [True, True]
+
+
+def test_apply_warns_if_an_export_undoes_a_take_over(machine, tmp_path):
+    (file := tmp_path / "jobs.yaml").write_text(machine.run("export", *jobs(machine)).stdout)
+    assert "from a crontab" not in machine.run("apply", str(file), "--dry-run").output
+    import_(machine, "--take-over")
+    assert "nothing runs the command" in machine.run("apply", str(file), "--dry-run").output
+    file.write_text(machine.run("export", *jobs(machine)).stdout)
+    import_(machine, "--give-back")
+    assert "the command runs twice" in machine.run("apply", str(file), "--dry-run").output
+
+
+@pytest.mark.parametrize(
+    ("command", "warning"),
+    [("/bin/bash -c report --full", "'report --full'"), ("report && tidy", "the command runs without a shell")],
+)
+def test_apply_warns_if_an_edit_of_an_export_leaves_the_shell(machine, tmp_path, command, warning):
+    text = machine.run("export", "report-agent1").stdout
+    (file := tmp_path / "jobs.yaml").write_text(text.replace("/bin/bash -c report", command))
+    assert warning in machine.run("apply", str(file), "--dry-run").output

@@ -91,7 +91,8 @@ def test_files_adopt_a_job_that_no_other_files_own(
     job = BACKUP | {"command": command}
     [change] = admin("POST", "/v1/apply", {"jobs": [job], "source": second}).json["changes"]
     assert change.get("adopted", False) == (owner == second)
-    assert admin("GET", f"/v1/export?source={owner}").json == [job]
+    [exported] = admin("GET", f"/v1/export?source={owner}").json
+    assert (list(exported.pop("metadata", ())), exported) == (["meshcron.line"] * (first == "crontab"), job)
 
 
 @pytest.mark.parametrize(
