@@ -97,3 +97,11 @@ def test_a_directory_that_has_become_a_link_keeps_its_jobs(cluster: Cluster, tmp
     (tmp_path / "shared").rename(tmp_path / "moved")
     assert "db: cannot be read" in cluster.run("apply", str(db.parent), *PRUNE, code=2).stderr
     assert cluster.names() == ["backup", "report", "tidy"]
+
+
+def test_a_rename_without_prune_names_the_job_that_stays(cluster: Cluster) -> None:
+    text = renamed_and_shortened(cluster.export())
+    assert "nightly does the same as backup" in cluster.apply(text)
+    assert cluster.apply(text, "--prune").count("without confirmation") == 1
+    assert "does the same" not in cluster.apply(text.replace("nightly", "daily"), *PRUNE)
+    assert cluster.names() == ["daily", "report"]
