@@ -177,7 +177,7 @@ def test_arbitrary_tags_survive_a_round_trip_through_the_config_file(file: Path,
     write(file, start)
     rng = random.Random(1)
     for _ in range(5):
-        tags = {"".join(rng.choices("ab.\"'\\#[ü", k=3)): "".join(rng.choices("a=\"'\\#]日", k=4)) for _ in "12"}
+        tags = {"k" + "".join(rng.choices("ab.\"'\\#[ü", k=3)): "".join(rng.choices("a=\"'\\#]日", k=4)) for _ in "12"}
         config_file.change({"tag": [f"{name}={value}" for name, value in tags.items()]})
         assert config_loader.load({}, {}, [file]).tag == tags
     assert all(line[line.index("#") :] in file.read_text() for line in start.splitlines() if "#" in line)

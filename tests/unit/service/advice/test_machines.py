@@ -46,6 +46,7 @@ def test_advice_never_demotes_the_last_always_on_voter():
         ({"rol": "web:2"}, "rol=web", "--clear tag.rol --tag role=web:2"),
         ({"meshcron.os": "linus"}, "meshcron.os=linus", "--tag meshcron.os=linux"),
         ({"role": "db", "site": "a"}, "all of role=db, site=a", ""),
+        ({HOST_TAG: "one", "role": "db"}, "all of the name one, role=db", "--clear tag.meshcron.host"),
         ({"was": "old"}, "was=old", ""),
     ],
 )
