@@ -31,6 +31,7 @@ from tests.released.upgraded import (
     assert_pairings_are_kept,
     assert_past_times_are_kept,
     assert_rounds_are_kept,
+    export_without_lines,
     known_part,
     recorded_export,
     stopped_agents,
@@ -79,7 +80,7 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
     """After the restore, the API returns the same jobs, calendars and receivers as the release did, and the tokens
     work. The secrets still decrypt, even if the cluster key had been rotated."""
     with upgraded(release, tmp_path, from_backup=True) as agent:
-        assert agent.call("GET", "/v1/export") == recorded_export(tmp_path)
+        assert export_without_lines(agent) == recorded_export(tmp_path)
         recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
         assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200

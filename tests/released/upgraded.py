@@ -20,6 +20,7 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
+from meshcron.formats.api_constants import CRONTAB_LINE
 from meshcron.runtime.containers.engine import ENGINES
 from meshcron.service.advice.one_shots import ALREADY_RUN
 from meshcron.store.files.directory import DataDirectory, machine_id
@@ -145,6 +146,16 @@ def recorded_export(unpacked: Path) -> Any:
     """The response to `/v1/export` that the archive records. Up to 0.8.0, its file is `jobs.json`."""
     file = unpacked / "export.json"
     return json.loads((file if file.exists() else unpacked / "jobs.json").read_bytes())
+
+
+def export_without_lines(agent: UpgradedAgent) -> Any:
+    """The response to `/v1/export` without the marks of crontab lines, which exactly the imported jobs must have."""
+    jobs, imported = agent.call("GET", "/v1/export"), agent.call("GET", "/v1/export?source=crontab")
+    for job in [job for job in jobs if job in imported]:
+        del job["metadata"][CRONTAB_LINE]
+        if not job["metadata"]:
+            del job["metadata"]
+    return jobs
 
 
 def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:

@@ -50,11 +50,13 @@ def test_runs_can_be_adopted_and_killed_on_an_old_kernel(agent: RealAgent, tmp_p
     agent.kill()
     agent.start()
 
-    assert agent.client("POST", "/v1/jobs/long/run").status == 409
+    # Until the agent has reported the process, a manual run waits. Then it is skipped, and the next one is refused.
+    wait_for(lambda: agent.client("POST", "/v1/jobs/long/run").status == 409, "the refusal")
+    wait_for(lambda: set(statuses(agent, "long")) - {"skipped"} == {"running"}, "the end of the waiting")
     assert meshcron("kill", "wild", MESHCRON_DATA_DIR=str(agent.directory)).returncode == 0
     wait_for(lambda: statuses(agent, "wild") == ["killed"], "the kill")
     (tmp_path / "go").touch()
-    wait_for(lambda: statuses(agent, "long") == ["success"], "the end")
+    wait_for(lambda: set(statuses(agent, "long")) - {"skipped"} == {"success"}, "the end")
     assert (tmp_path / "ran").read_text() == "once\n"
 
 
@@ -68,15 +70,16 @@ def test_a_scheduled_job_gets_its_payload_on_an_old_kernel(agent: RealAgent) -> 
 
 
 def test_an_agent_that_cannot_become_a_subreaper_warns_and_still_kills_orphaned_processes(tmp_path: Path) -> None:
-    """A job ignores SIGTERM, and leaves an orphaned process in a new session. Without subreaper support in the kernel,
-    the orphan does not become a child of the agent. Killing the job still ends it."""
+    """SIGTERM ends a job's shell, but not its child in a new session. Without subreaper support in the kernel, that
+    orphan does not become a child of the agent. Killing the job still ends it."""
     # An earlier test may have made this process a subreaper, which would get the orphan instead of process 1.
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (0, 0, 0, 0)))
     agent, noted = RealAgent(tmp_path / "data", before=(*OLD_KERNEL, "--no-subreaper")), tmp_path / "pid"
     agent.start()
     try:
         assert "cannot become the parent of orphaned processes" in agent.log
-        agent.add("wild", f"trap '' TERM; (setsid sleep 60 & echo $! >{noted}.new); mv {noted}.new {noted}; sleep 60")
+        child = f'trap "" TERM; echo $$ >{noted}.new; mv {noted}.new {noted}; exec sleep 60'
+        agent.add("wild", f"setsid sh -c '{child}' & wait")
         agent.call("POST", "/v1/jobs/wild/run")
         orphan = process_stat(int(wait_for(lambda: noted.exists() and noted.read_text(), "the orphan")))
         assert orphan is not None

@@ -19,7 +19,7 @@ from meshcron import config_loader
 from meshcron.errors import StartRefused
 from meshcron.formats.invitation_code import InvitationCode, parse_code
 from meshcron.formats.messages import Endpoint, Granted, Hello, Profile, Redeem
-from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.protocol import OLDEST, PROTOCOL
 from meshcron.net.join_connection import JoinConnection
 from meshcron.net.keys import CurvePair, curve_pair_of, new_curve_pair, raw_key, read_key
 from meshcron.net.redeem import InvitedClient
@@ -135,7 +135,7 @@ def test_a_refused_request_does_not_use_up_an_invitation(inviter: RealAgent) -> 
         replace(good, public_key="#" * 40): "not valid",
         replace(good, public_key="\u20ac" * 40): "not valid",
         replace(good, public_key="short"): "not valid",
-        replace(good, protocol=PROTOCOL - 1): "upgrade meshcron",
+        replace(good, protocol=OLDEST - 1): "upgrade meshcron",
         replace(good, ledger="etcd"): "remove its `ledger` setting",
     }
     for request, reason in refusals.items():

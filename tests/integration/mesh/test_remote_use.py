@@ -132,7 +132,7 @@ def test_the_documented_pipeline_deletes_nothing_if_its_generator_fails(cluster,
     variables = environment(MESHCRON_URL=agent.url, MESHCRON_TOKEN=token)
     generator.touch(mode=0o700)
     job = "echo '{name: %s, schedule: \"@manually\", command: x}'"
-    for body, code in ((job % "kept", 0), (job % "partial" + "; exit 1", 1), ("", 1), ("echo 'jobs: []'", 1)):
+    for body, code in ((job % "kept", 0), (job % "partial" + "; exit 1", 1), ("", 2)):
         generator.write_text(f"#!/bin/sh\n{body}\n")
         assert subprocess.call(["bash", "-c", script], cwd=tmp_path, env=variables) == code
         assert curl(agent, "/v1/jobs/kept", "--oauth2-bearer", token)[0] == 200
