@@ -39,7 +39,8 @@ def machine(cli: Cli, tmp_path: Path) -> Iterator[Machine]:  # noqa: F811
 
 
 def plan(machine: Machine, *options: str, dialect: str = "debian") -> str:
-    return machine.import_(str(machine.file), "--user", "root", "--dialect", dialect, *options)
+    cron = () if "--dialect" in options else ("--dialect", dialect)
+    return machine.import_(str(machine.file), "--user", "root", *cron, *options)
 
 
 @pytest.mark.parametrize("dialect", ["debian", "cronie"])
