@@ -1,4 +1,4 @@
-"""An example of a job file with a time of day has a time zone. Without one, the job would run at that time in UTC."""
+"""Examples are safe to copy: a job file with a time of day has a time zone, and no token goes into ~/.netrc."""
 
 from __future__ import annotations
 
@@ -39,3 +39,11 @@ def test_the_documentation_check_detects_examples_without_a_time_zone(text: str,
 def test_examples_with_a_time_of_day_have_a_time_zone() -> None:
     texts = {str(file.relative_to(ROOT)): file.read_text(encoding="utf-8") for file in FILES}
     assert [f"{name}: {example}" for name, text in texts.items() for example in without_zone(text)] == []
+
+
+def test_no_page_or_message_writes_or_reads_the_users_netrc() -> None:
+    """Its entries have no port, so other programs would send a token there to every service on that host."""
+    sources = (file for pattern in ("*.py", "*.html") for file in (ROOT / "meshcron").rglob(pattern))
+    files = [*FILES, *(ROOT / "docs/reference").glob("*.md"), *(ROOT / "scripts").iterdir(), *sources]
+    use = re.compile(r"> ?\S*/\.netrc|(?:curl|call)(?: -\w+)* -[a-zA-Z]*n[a-zA-Z]*\b|--netrc(?!-file)")
+    assert [f"{file.name}: {line}" for file in files for line in use.findall(file.read_text(encoding="utf-8"))] == []

@@ -48,7 +48,7 @@ def test_the_curl_pipeline_starts_a_new_run_each_time_and_exits_with_its_code(ag
     if [int(part) for part in version.split(".")[:2]] < [7, 84]:
         pytest.skip("needs curl 7.84")
     script = re.search(r"(?s)# Wait for the result of a run.*?```bash\n(.*?)```", (ROOT / "docs/api.md").read_text())[1]
-    (tmp_path / ".netrc").write_text(f"default login test password {agent.token}\n")
+    (tmp_path / ".meshcron-netrc").write_text(f"default login test password {agent.token}\n")
     for code in (0, 3):
         agent.call("POST", "/v1/jobs", {"name": "deploy", "schedule": "@manually", "command": f"exit {code}"})
         command = ["bash", "-c", script.replace("127.0.0.1:8080", agent.url)]

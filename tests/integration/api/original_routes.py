@@ -48,8 +48,8 @@ class Route(NamedTuple):
         return f"{self.method} {self.path}"
 
     def curl(self, address: str, name: str) -> str:
-        """The request as a shell command. Those clients send a content type with every write, even without a body."""
-        command = ["curl", "-n", "-X", self.method, address + self.path.format(name=name)]
+        """The request with the manual's `call`. Those clients send a content type with all writes, even empty ones."""
+        command = ["call", "-X", self.method, address + self.path.format(name=name)]
         command += ["-H", "Content-Type: application/json"] if self.method != "GET" else []
         command += ["-d", json.dumps(self.body)] if self.body else []
         return shlex.join(command)

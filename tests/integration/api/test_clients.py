@@ -1,5 +1,5 @@
 """Two unmodified Dkron clients from PyPI work with an agent: pydkron 0.2.4, and dkron 0.0.5 with its command line. They
-do not support tokens, but they read .netrc, as `curl -n` does."""
+do not support tokens, but they read the file that NETRC names."""
 
 from __future__ import annotations
 

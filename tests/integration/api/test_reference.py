@@ -4,12 +4,15 @@ MESHCRON_TEST_URL and MESHCRON_TEST_TOKEN select an agent that is already runnin
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import shlex
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +30,9 @@ ADDRESS_SHOWN = "127.0.0.1:8080"
 JOB = str(NEW_JOB["name"])
 RAN = "reference_job"
 """A job that has run once."""
+
+SAVE_TOKEN, *EXAMPLES = re.findall(r"(?ms)^```bash\n(.*?)^```", PAGE)
+DEFINE_CALL = SAVE_TOKEN.splitlines()[-1]
 
 needs_curl = needs("curl")
 
@@ -47,7 +53,7 @@ def session_with_jobs(agent: Agent) -> Iterator[requests.Session]:
 
 def curl(command: str, home: Path) -> tuple[str, dict[str, str], Any]:
     """Runs a curl command in a shell, and returns the status, the headers and the JSON of its response."""
-    script = f'curl() {{ command curl -sS -i --noproxy "*" --max-time 60 "$@"; }}\n{command}'
+    script = f'curl() {{ command curl -sS -i --noproxy "*" --max-time 60 "$@"; }}\n{DEFINE_CALL}\n{command}'
     done = subprocess.run(["bash", "-c", script], env=environment(HOME=str(home)), capture_output=True, check=True)
     head, _, body = done.stdout.partition(b"\r\n\r\n")
     status, *lines = head.decode("latin-1").split("\r\n")
@@ -55,7 +61,7 @@ def curl(command: str, home: Path) -> tuple[str, dict[str, str], Any]:
 
 
 def send(route: Route, agent: Agent, home: Path) -> tuple[str, dict[str, str], Any]:
-    (home / ".netrc").write_text(f"default login meshcron password {agent.token}\n")
+    (home / ".meshcron-netrc").write_text(f"default login meshcron password {agent.token}\n")
     return curl(route.curl(agent.address, RAN if "executions" in route.path else JOB), home)
 
 
@@ -116,19 +122,54 @@ def as_shown(found: Any, shown: Any, key: str = "") -> Any:
     return shown if key in VARYING and type(found) is type(shown) else found
 
 
+def save_token(agent: RealAgent, home: Path) -> None:
+    script = SAVE_TOKEN.replace("sudo meshcron", f"{shlex.quote(sys.executable)} -m meshcron")
+    variables = environment(HOME=str(home), MESHCRON_DATA_DIR=str(agent.directory))
+    subprocess.run(["bash", "-ec", script], env=variables, check=True)
+
+
+class OtherService(BaseHTTPRequestHandler):
+    """Responds with the credentials that it was sent."""
+
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(self.headers.get("Authorization", "").encode())
+
+
+def test_the_saved_token_is_private_and_is_not_sent_to_another_local_service(tmp_path: Path) -> None:
+    """Python's requests, like pip and wget, reads ~/.netrc without being asked to."""
+    agent, home = RealAgent(tmp_path / "data"), tmp_path / "home"
+    home.mkdir()
+    agent.start()
+    try:
+        save_token(agent, home)
+    finally:
+        assert agent.stop() == 0
+    [saved] = home.iterdir()
+    assert saved.stat().st_mode & 0o777 == 0o600
+
+    def sent_credentials() -> str:
+        with HTTPServer(("127.0.0.1", 0), OtherService) as service:
+            threading.Thread(target=service.handle_request, daemon=True).start()
+            client = f"import requests; print(requests.get('http://127.0.0.1:{service.server_port}').text, end='')"
+            return subprocess.check_output([sys.executable, "-c", client], env=environment(HOME=str(home)), text=True)
+
+    assert sent_credentials() == ""
+    saved.rename(home / ".netrc")
+    assert sent_credentials() == "Basic " + base64.b64encode(f"meshcron:{agent.token}".encode()).decode()
+
+
 @needs_curl
 def test_the_page_has_an_example_of_each_route_which_returns_what_it_shows(tmp_path: Path) -> None:
     table = re.findall(r"^\| \[`(.+)`\]\S+ \| (\d+) \|", PAGE, re.MULTILINE)
     assert sorted(table) == sorted((str(route), route.status[:3]) for route in ROUTES)
-    save_token, *commands = re.findall(r"(?ms)^```bash\n(.*?)^```", PAGE)
     responses = map(json.loads, re.findall(r"(?ms)^```json\n(.*?)^```", PAGE))
     agent = RealAgent(tmp_path / "data", "--name", "db1", "--tag", "role=db")
     agent.start()
     try:
-        script = save_token.replace("sudo meshcron", f"{shlex.quote(sys.executable)} -m meshcron")
-        variables = environment(HOME=str(tmp_path), MESHCRON_DATA_DIR=str(agent.directory))
-        subprocess.run(["bash", "-ec", script], env=variables, check=True)
-        for (request, expected_status), command, shown in zip(table, commands, responses, strict=True):
+        save_token(agent, tmp_path)
+        for (request, expected_status), command, shown in zip(table, EXAMPLES, responses, strict=True):
             method = re.findall(r"-X (\w+)", command) or ["POST" if " -d " in command else "GET"]
             assert [*method, *re.findall(r"/v1/[\w/-]*", command)] == request.format(name=JOB).split()
             status, _, body = curl(command.replace(ADDRESS_SHOWN, agent.url), tmp_path)

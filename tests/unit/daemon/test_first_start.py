@@ -8,7 +8,7 @@ from meshcron.config_loader import load
 from meshcron.daemon.first_start import next_steps
 
 UI = "to open the web UI: meshcron ui"
-CURL = "to use curl -n:     (umask 077; meshcron token netrc >>~/.netrc)"
+CURL = "for curl --netrc-file: (umask 077; meshcron token netrc >~/.meshcron-netrc)"
 REMOTE = "for remote clients: restart with --http 0.0.0.0:8123"
 
 
@@ -25,4 +25,4 @@ def test_the_commands_find_another_data_directory_from_any_shell(tmp_path, monke
     monkeypatch.chdir(tmp_path)
     ui, curl, _ = next_steps(load({"name": "web1", "data_dir": "my data"}, {}, []), 8123)
     option = f"--data-dir '{tmp_path}/my data'"
-    assert (ui, curl) == (f"{UI} {option}", CURL.replace(">>", f"{option} >>"))
+    assert (ui, curl) == (f"{UI} {option}", CURL.replace(">", f"{option} >"))

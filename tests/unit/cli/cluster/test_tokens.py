@@ -71,7 +71,7 @@ def test_removing_an_unknown_token_exits_with_code_3(cli: Any) -> None:
     ("url", "host"), [("http://127.0.0.1:8080", "127.0.0.1"), ("https://node.example", "node.example")]
 )
 def test_token_netrc_prints_a_line_with_the_host_and_token(cli: Any, url: str, host: str) -> None:
-    """The line is for `curl -n`, so it has the host without the port."""
+    """The line is for `curl --netrc-file`, so it has the host without the port."""
     result = cli("token", "netrc", "--url", url, env={"MESHCRON_TOKEN": "s3cret"})
     assert result.stdout == f"machine {host} login meshcron password s3cret\n"
 
