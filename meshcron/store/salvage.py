@@ -157,12 +157,14 @@ class _Kept(Struct, frozen=True):
     ballot: BallotRow
 
 
-def salvage(data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
+def salvage(
+    data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogBase], needs_all_rows: Sequence[str] = ()
+) -> SalvageReport:
     """Replace the damaged database of a stopped agent with a new one that has all the intact content.
 
     The caller must hold the lock on the data directory. The damaged files are kept under new names that include
     `label`. `applied` extracts the last applied log entry from the `meta` table, and raises KeyError or ValueError if
-    the table lacks it.
+    the table lacks it. The keys `needs_all_rows` are removed from that table if any row is lost.
 
     Raises StartRefused, without changing anything, if too little is left or the database has another version. After a
     crash during the salvage, all old files still exist, and the next start rejects the directory as damaged.
@@ -174,7 +176,7 @@ def salvage(data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogB
         with translated(data_dir / DATABASE):
             work.mkdir(mode=PRIVATE_DIRECTORY_MODE)
             source = _copy(data_dir, work)
-            kept = _rescue(work, recorded, applied)
+            kept = _rescue(work, recorded, applied, needs_all_rows)
             newest = max(kept.newest_index, recorded.last_index, _peek(data_dir, work))
             set_aside = _exchange(data_dir, work, label)
             _write_hard_state(data_dir, recorded, kept)
@@ -248,7 +250,9 @@ def _source(data_dir: Path, found: WalScan) -> _Source:
     return _Source(found.size, [page for page in alone if page not in found.pages], sums.page_bytes, verified=True)
 
 
-def _rescue(work: Path, recorded: HardState, applied: Callable[[dict[str, str]], LogBase]) -> _Kept:
+def _rescue(
+    work: Path, recorded: HardState, applied: Callable[[dict[str, str]], LogBase], needs_all_rows: Sequence[str]
+) -> _Kept:
     """Fill a new database from the working copy."""
     fresh, sums = work / "fresh", PageSums(work / SUMS)
     create_empty(fresh, sums)
@@ -257,6 +261,8 @@ def _rescue(work: Path, recorded: HardState, applied: Callable[[dict[str, str]],
         # An outdated mark of a standalone job could repeat a run. Without one, the leader sends the job again.
         shapes = (shape for shape in SHAPES.values() if shape.table != "standalone")
         complete = {shape.table: copy_rows(source, target, shape) for shape in shapes}
+        if not all(complete.values()):
+            target.executemany("DELETE FROM meta WHERE key = ?", [(key,) for key in needs_all_rows])
         tables = Tables(target)
         meta = tables.meta()
         if not complete["meta"]:

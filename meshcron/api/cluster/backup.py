@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import aclosing
-from typing import ClassVar, TypedDict
+from contextlib import aclosing, suppress
+from typing import Annotated, ClassVar, NotRequired, TypedDict
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.domain.backups import last_backup_resource, last_backup_us
+from meshcron.domain.backups import last_backup
 from meshcron.domain.commands import PutResource
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import Resource
-from meshcron.errors import Conflict, InvalidRequest, NoLeader, OutcomeUnknown
+from meshcron.errors import Conflict, InvalidRequest, NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.schema import fields
-from meshcron.service.schema.json_types import Time
+from meshcron.service.schema.json_types import Time, about
 from meshcron.text.times import instant_text
 
 MEDIA_TYPE = "application/octet-stream"
@@ -32,11 +32,24 @@ POLL_SECONDS = 0.005
 AHEAD_US = 5 * MINUTE_US
 """How far the clock of the agent that took a backup may be ahead of the leader's."""
 
+RECORD_ATTEMPTS = 20
+RECORD_RETRY_SECONDS = 0.05
+"""Backups that end together are recorded one after the other."""
+
 log = logging.getLogger("meshcron.api")
 
 
 class LastBackup(TypedDict):
     taken_at: Time
+
+
+class NewBackup(LastBackup):
+    replaces: NotRequired[Annotated[Time, about("The time of the backup whose file this one has replaced.")]]
+
+
+class RecordedBackups(TypedDict):
+    taken_at: Annotated[Time | None, about("null before the first backup.")]
+    earlier: Annotated[list[Time], about("The times of the earlier backups that have not been replaced.")]
 
 
 class BackupHandler(Handler):
@@ -89,12 +102,29 @@ class BackupHandler(Handler):
 
 
 class LastBackupHandler(Handler):
-    @operation(Section.CLUSTER, "admin", "Record a completed backup", IDEMPOTENCY_KEY, body=LastBackup)
+    @operation(Section.CLUSTER, "admin", "Show the recorded backups")
+    def get(self) -> RecordedBackups:
+        """Any other backup may have data that this cluster lacks, so a client must not replace its file."""
+        record = last_backup(self.context.service.resources("backup"))
+        return {
+            "taken_at": instant_text(record.taken_wall_us) if record.taken_wall_us else None,
+            "earlier": list(map(instant_text, record.earlier_wall_us)),
+        }
+
+    @operation(Section.CLUSTER, "admin", "Record a completed backup", IDEMPOTENCY_KEY, body=NewBackup)
     async def put(self) -> LastBackup:
         """Sets `mesh.last_backup` in the status. Only the client knows whether the file has reached its disk."""
         taken_us = fields.instant(self.body().get("taken_at"), "taken_at")
         if not 0 < taken_us <= self.context.wall_clock_us() + AHEAD_US:
             raise InvalidRequest("taken_at", "is missing or in the future", "check the clocks of the machines")
-        command = PutResource(last_backup_resource(taken_us), self.actor)
-        stored = await self.context.service.write(Resource, command, self.key)
-        return {"taken_at": instant_text(last_backup_us({(stored.kind, stored.name): stored}))}
+        replaces = self.body().get("replaces")
+        replaced_us, service = fields.instant(replaces, "replaces") if replaces else 0, self.context.service
+        for _ in range(RECORD_ATTEMPTS):
+            before = service.resources("backup")
+            record = last_backup(before).followed_by(taken_us, replaced_us)
+            command = PutResource(record.as_resource(), self.actor, replaces=next(iter(before), None))
+            with suppress(PreconditionFailed):  # another backup has just been recorded
+                stored = await service.write(Resource, command, self.key)
+                return {"taken_at": instant_text(last_backup([stored]).taken_wall_us)}
+            await asyncio.sleep(RECORD_RETRY_SECONDS)
+        raise NoLeader("other backups were being recorded; try again")
