@@ -185,8 +185,9 @@ def test_a_job_is_changed_in_an_editor(cli: Cli, jobs: Path, monkeypatch: pytest
     assert cli("edit", "backup").stdout == 'Updated job "backup".\n'
     assert "timeout: 4h" in cli("export", "backup").stdout
     monkeypatch.setenv("EDITOR", "sed -i s/schedule:.*/schedule:x/")
-    assert "Your text is in backup.rejected.yaml" in cli("edit", "backup", code=2).stderr
-    assert "schedule:x" in Path("backup.rejected.yaml").read_text()
+    monkeypatch.setattr("tempfile.tempdir", str(jobs.parent))
+    kept = {Path(cli("edit", "backup", code=2).stderr.split("Your text is in ")[1].strip()) for _ in range(2)}
+    assert [("schedule:x" in file.read_text(), file.stat().st_mode & 0o777) for file in kept] == [(True, 0o600)] * 2
 
 
 def test_a_crontab_is_imported_as_disabled_jobs_and_then_taken_over(cli: Cli, tmp_path: Path) -> None:
