@@ -19,6 +19,7 @@ from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
 from meshcron.files import EXPOSED, LOCAL_FILE, NODE_FILE, exposure_remedy, rename_durably, write_new
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
+from meshcron.service.admin.tokens import INITIAL_ID
 from meshcron.store.files.directory import Identity
 
 ADMIN_FILE = "admin.token"
@@ -34,7 +35,7 @@ def local_token(data_dir: Path, node_id: str, wall_us: int) -> Token:
 
 def admin_token(data_dir: Path, wall_us: int) -> Token:
     """Read or create the admin token, the first token of a newly formed cluster."""
-    return _token(data_dir / ADMIN_FILE, "admin", "admin", "", wall_us)
+    return _token(data_dir / ADMIN_FILE, INITIAL_ID, "admin", "", wall_us)
 
 
 def _token(file: Path, id_: str, name: str, node_id: str, wall_us: int) -> Token:

@@ -11,6 +11,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.domain.rotation import KeyReport, MachineKey
 from meshcron.errors import InvalidRequest, NoLeader
+from meshcron.service.admin.tokens import has_initial_token, refuse_initial_token
 from meshcron.service.schema import fields
 from meshcron.vault import Vault
 
@@ -38,6 +39,12 @@ class Fingerprint(Struct, frozen=True):
     """The public identifier of a cluster key."""
 
     fingerprint: str
+
+
+class Rotated(Fingerprint, frozen=True):
+    """The new cluster key, and whether this request has revoked the initial admin token."""
+
+    admin_token_revoked: bool
 
 
 class NoMachines:
@@ -79,9 +86,15 @@ class ClusterKeyHandler(Handler):
 
 class RotateHandler(Handler):
     @operation(Section.SECRETS, "admin", "Rotate the cluster key", body=Fingerprint)
-    async def post(self) -> Fingerprint:
-        """Takes the fingerprint of the key to replace, so that a repeated request does not rotate twice."""
+    async def post(self) -> Rotated:
+        """Takes the fingerprint of the key to replace, so that a repeated request does not rotate twice.
+
+        Also revokes the initial admin token, so the request needs another one.
+        """
         given = self.body().get("fingerprint")
         if not given:
             raise InvalidRequest("fingerprint", "is missing", "send the fingerprint that GET /v1/cluster-key returns")
-        return Fingerprint(await self.context.rotator.rotate(fields.line()(given, "fingerprint"), self.actor, self.key))
+        refuse_initial_token(self.caller)
+        had_token = has_initial_token(self.context.service)
+        fingerprint = await self.context.rotator.rotate(fields.line()(given, "fingerprint"), self.actor, self.key)
+        return Rotated(fingerprint, admin_token_revoked=had_token)

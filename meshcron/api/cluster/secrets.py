@@ -16,6 +16,7 @@ from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.admin.secrets import VALUE_CHARS_MIN, secret_of
+from meshcron.service.admin.tokens import has_initial_token, refuse_initial_token, revoke_initial_token
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Named, Time, about
 from meshcron.text.times import instant_text
@@ -47,6 +48,7 @@ class DataKeys(TypedDict):
     keys: int
     others: Annotated[int, about("The keys that are unchanged because a third cluster key protects them.")]
     etcd: NotRequired[Annotated[EtcdKeys, about("Only on etcd: which cluster keys now decrypt the data there.")]]
+    admin_token_revoked: NotRequired[Annotated[bool, about("Only if the initial admin token was still valid.")]]
 
 
 class SecretsHandler(Handler):
@@ -84,11 +86,16 @@ class SecretsKeyHandler(Handler):
             key = b""
         if len(key) != KEY_BYTES:
             raise InvalidRequest("key", "is not a 32-byte key in base64", "use meshcron key rotate")
+        refuse_initial_token(self.caller)
         etcd = await self.context.rotator.reencrypt_etcd(Vault(key))  # first, because it may refuse
         keys, others = await self.context.secrets.add_cluster_key(self.caller, Vault(key))
+        result: DataKeys = {"keys": keys, "others": others}
         if etcd:
-            return {"keys": keys, "others": others, "etcd": etcd}
-        return {"keys": keys, "others": others}
+            result["etcd"] = etcd
+        if has_initial_token(self.context.service):
+            await revoke_initial_token(self.context.service, self.actor)
+            result["admin_token_revoked"] = True
+        return result
 
 
 def _secret_json(resource: Resource) -> SecretJson:

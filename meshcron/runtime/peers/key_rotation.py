@@ -23,6 +23,7 @@ from meshcron.runtime.credentials import new_key
 from meshcron.runtime.peers.key_files import KeyFiles
 from meshcron.runtime.peers.rpc import KEY, RemoteCalls, RpcResponse, unavailable
 from meshcron.runtime.tasks import Tasks, seconds_to_check
+from meshcron.service.admin.tokens import revoke_initial_token
 from meshcron.service.cluster_views import FAILED, MemberView
 from meshcron.service.keyring import Keyring
 from meshcron.service.service import Service
@@ -189,6 +190,7 @@ class KeyRotation:
                 return self._rotation.fingerprint
             old, new = self._newest, new_key()
             self._check(old, fingerprint)
+            await revoke_initial_token(self._service, actor)  # first, so that it never creates an invitation to `new`
             if (KIND, NAME) not in self._agent.state.resources:
                 # The compare-and-swap below needs a stored resource.
                 await self._service.write(Resource, PutResource(Rotation().as_resource()))

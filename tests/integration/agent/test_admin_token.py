@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.unit.api.api_client import Client
 
@@ -42,3 +43,25 @@ def test_a_restart_does_not_bring_back_a_revoked_local_token(agent: RealAgent) -
     assert statuses() == (401, 401)
     # The command line still works.
     assert meshcron("ls", "--data-dir", agent.directory).returncode == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("with_file", [False, True])
+def test_a_key_rotation_revokes_the_initial_admin_token_and_no_other(agent: RealAgent, tmp_path, with_file) -> None:
+    initial, local = agent.directory / "admin.token", ("--data-dir", agent.directory)
+    added = agent.call("POST", "/v1/tokens", {"name": "ops", "role": "admin"})["token"]
+    secrets = initial.read_text().strip(), added, agent.token
+    cli("key", "new", "--file", tmp_path / "new.key")
+    rotate = ("key", "rotate", *(("--file", tmp_path / "new.key") if with_file else ()))
+
+    def invitations() -> list[int]:
+        return [Client(agent.client.port, secret)("POST", "/v1/invitations", {}).status for secret in secrets]
+
+    # A user whose only token is the initial one must not lock themselves out.
+    fingerprint = agent.call("GET", "/v1/cluster-key")["fingerprint"]
+    assert "meshcron token add NAME --role admin" in cli(*rotate, "--url", agent.url, "--token-file", initial, code=2)
+    assert agent.client("POST", "/v1/cluster-key/rotate", {"fingerprint": "0" * 16}).status == 409
+    assert (invitations(), agent.call("GET", "/v1/cluster-key")["fingerprint"]) == ([201, 201, 201], fingerprint)
+
+    assert ["Revoked the initial admin token" in cli(*rotate, *local) for _ in range(2)] == [True, False]
+    assert invitations() == [401, 201, 201]

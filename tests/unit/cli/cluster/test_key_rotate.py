@@ -39,7 +39,7 @@ def test_rotate_waits_for_all_online_machines_and_lists_remaining_steps(cli: Any
         "Rotated the cluster key: old -> new. 2 of 3 machines use it.",
         "Older backups need the old key. Each machine has saved it; on a it is /var/lib/meshcron/old-keys/old.key.",
         "Offline machines get it when they return: c.",
-        "Open invitations and web UI sessions are no longer valid. API tokens stay valid.",
+        "Open invitations and web UI sessions are no longer valid. The API tokens that you added stay valid.",
     ]
     assert "b: MESHCRON_KEY still has an old key: it is an environment variable" in result.stderr
 

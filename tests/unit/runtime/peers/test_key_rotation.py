@@ -43,6 +43,7 @@ class Cluster:
             for name, one in self.identities.items()
         }
         self.stored = {}
+        self.catalog = SimpleNamespace(tokens=list)
         self.writes_left = 100
         self.calls = []
         self.running = {}
