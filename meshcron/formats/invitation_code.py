@@ -19,7 +19,7 @@ from meshcron.errors import InvalidRequest
 
 PREFIX = "mi1-"
 COMMAND = "meshcron install --invite"
-"""What `meshcron invite` prints before the code. The whole line is accepted as a code, too."""
+"""What `meshcron invite` prints before the code, except on a terminal. The whole line is accepted as a code, too."""
 
 GATE_KEY_BYTES = 32
 SECRET_BYTES = 16

@@ -66,7 +66,7 @@ def test_a_secret_of_several_lines_reaches_a_job_unchanged(page, agent):
 def test_a_user_creates_an_invitation_and_pauses_a_machine(page, agent):
     page.get_by_role("link", name="Machines", exact=True).click()
     press(page, "Add a machine")
-    expect(page.locator(".type")).to_contain_text("meshcron install --invite ")
+    expect(page.locator(".type")).to_contain_text(["meshcron install --invite -", "mi1-"])
     (invitation,) = agent.call("GET", "/v1/invitations")
     page.get_by_role("link", name="Done").click()
     press(page, f"Revoke invitation {invitation['id']}")

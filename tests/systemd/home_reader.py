@@ -46,15 +46,15 @@ class Reader:
         """Rewrite a documented command to use the local substitutes for the installer, ntfy and Healthchecks."""
         base = self._network.webhook.url.removesuffix("/hook")
         command = command.replace("https://ntfy.sh/TOPIC", f"{base}{TOPIC} --format ntfy")
-        command = command.replace("https://hc-ping.com/UUID", f"{base}{CHECK}").replace("scripts/install", INSTALL)
-        return re.sub(r"\bCODE\b", lambda _: self._codes.pop(0), command)
+        return command.replace("https://hc-ping.com/UUID", f"{base}{CHECK}").replace("scripts/install", INSTALL)
 
     def paste(self, block):
         """Run a block on the machine that its first line names, and return its output. No command may warn."""
         heading, *commands = block.replace("\\\n", "").splitlines()
         machine, output = self.machines[heading.removeprefix("# on ")], ""
         for command in commands:
-            output += machine.run(f"exec 2>&1; {self._local(command)}", stdin=f"{PASSWORD}\n")
+            pasted = self._codes.pop(0) if "--invite -" in command else PASSWORD
+            output += machine.run(f"exec 2>&1; {self._local(command)}", stdin=f"{pasted}\n")
         print(block, output, sep="\n")
         assert "warning:" not in output
         self._codes += set(re.findall(r"mi1-\S+", output))

@@ -21,8 +21,8 @@ def test_tutorial_commands_produce_a_backup_and_an_alert(machines):
         script = re.sub(r"me@example.org --server \S+", machines.webhook.url, script)
         if "rm alert-test" in script:
             wait_for(lambda: "alert-test" in str(machines.webhook.received()), "the alert", 60)
-        if "CODE" in script:
-            second.run(script.replace("CODE", output.rsplit(maxsplit=1)[-1]))
+        if "--invite -" in script:
+            second.run(script, stdin=output.rsplit(maxsplit=1)[-1])
         else:
             output = first.run(f"set -e\n{script}")
     for machine in (first, second):

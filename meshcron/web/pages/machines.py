@@ -93,7 +93,8 @@ class MachinesPage(Page):
                     "invitation.html",
                     "Add a machine",
                     invitation=invitation,
-                    command=f"{COMMAND} {code}",
+                    command=f"{COMMAND} -",
+                    code=code,
                     prerequisite=self.context.members.prerequisite(),
                 )
             case "revoke":

@@ -24,8 +24,10 @@ def test_invite_prints_only_the_install_command_on_stdout(cli: Any, agent: Any) 
     result = cli("invite", "--uses", "2", "--for", "10m")
     assert (result.exit_code, result.stdout) == (0, "meshcron install --invite mi1-abc\n")
     assert "Invitation 0123456789ab admits 2 machines" in result.stderr
-    commands = [line for line in result.stderr.splitlines() if "mi1-abc" in line]
-    assert commands == ["sudo scripts/install --invite mi1-abc", "sudo ./meshcron install --invite mi1-abc"]
+    commands = [line.partition("#")[0].strip() for line in result.stderr.splitlines() if "--invite" in line]
+    assert commands == [
+        f"sudo {name} --invite -" for name in ("meshcron install", "scripts/install", "./meshcron install")
+    ]
     assert agent.requests[-1].body == {"uses": 2, "expires_in": "10m"}
 
 

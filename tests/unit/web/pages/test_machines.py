@@ -105,7 +105,8 @@ def test_the_machines_page_shows_the_load_of_each_machine_that_reports_it(admin)
 
 def test_an_invitation_is_shown_once_and_can_be_revoked(visit, cluster):
     admin = visit(gate_key=lambda: b"g" * 32).sign_in("admin")
-    code = re.search(r"meshcron install --invite (\S+)</pre>", admin.send("/ui/machines", do="invite").body.decode())[1]
+    command, code = re.findall(r'<pre class="type">(.*?)</pre>', admin.send("/ui/machines", do="invite").body.decode())
+    assert (command, code[:4]) == ("meshcron install --invite -", "mi1-")
     (invitation,) = admin.get("/v1/invitations").json
     assert (invitation["state"], invitation["uses"], invitation["created_by"]) == ("open", 1, "admin@127.0.0.1")
     html = page(admin, "/ui/machines")
