@@ -8,7 +8,7 @@ from pathlib import Path
 
 import structlog
 
-from meshcron.api.server import ApiServer
+from meshcron.api.server import ApiServer, Tls
 from meshcron.config import Config
 from meshcron.errors import StartRefused
 from meshcron.runtime.agent_file import update_certificate
@@ -29,6 +29,11 @@ def load_certificate(chain: Path, key: Path | None, name: str = "tls_cert") -> t
         raise StartRefused(f"{name} {chain}: cannot be used: {error}") from None
 
 
+def fixed(context: ssl.SSLContext) -> Tls:
+    """Serve one certificate at every address."""
+    return lambda _: context
+
+
 def reload_certificate(config: Config, servers: Iterable[ApiServer], served: ServedCertificates) -> None:
     """Serve the current content of `tls_cert` on new connections. If that fails, keep the previous certificate.
 
@@ -46,5 +51,5 @@ def reload_certificate(config: Config, servers: Iterable[ApiServer], served: Ser
         served.reload_warning = f"{KEPT}: {error}. Try: {REMEDY}"
         return
     for server in servers:
-        server.ssl_options = context
+        server.tls = fixed(context)
     served.api, served.reload_warning = certificate, ""

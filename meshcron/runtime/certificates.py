@@ -53,8 +53,7 @@ class Certificate(Struct, frozen=True, kw_only=True):
     """Its first and last valid instant; None = they are not in the standard form."""
     key_pin: str = ""
     """The hash of its public key, as curl's --pinnedpubkey takes it; "" = the key was not found."""
-    is_generated: bool = False
-    """True if the agent has created it, and so replaces it at a reload."""
+    der: bytes = b""
 
     def expiry_warning(self, wall_us: int) -> str:
         """Return a warning if the certificate has expired or expires soon; otherwise ""."""
@@ -64,24 +63,23 @@ class Certificate(Struct, frozen=True, kw_only=True):
         if end_us - wall_us > min((end_us - start_us) // LIFETIME_PARTS, SOON_MAX_US):
             return ""
         expiry = f"{'expired' if end_us < wall_us else 'expires'} on {time_words(end_us)}"
-        if self.is_generated:
-            remedy = f"create a new one with {RELOAD}, and accept it in each browser"
-            return f"the self-signed certificate of the shared page {expiry}. Try: {remedy}"
         return f"the certificate loaded from {self.file} {expiry}. Try: renew it, then run {RELOAD}"
 
 
 class ServedCertificates:
-    """The certificates of this agent's listeners. None = the listener is closed, or has no TLS."""
+    """The certificates of this agent's listeners. None = the listener is closed, or has no configured one."""
 
     def __init__(self) -> None:
         self.api: Certificate | None = None
         self.page: Certificate | None = None
         self.reload_warning = ""
         """Why the API has kept its certificate at the last reload, or ""."""
+        self.own_warning = ""
+        """Why the agent could not create or renew its own certificate, or ""."""
 
     def expiring(self, wall_us: int) -> tuple[str, str]:
-        """Return the expiry warnings of the API and of the shared page. A certificate of both is reported once."""
-        api = self.api.expiry_warning(wall_us) if self.api else ""
+        """Return the warnings of the API and of the shared page. A certificate of both is reported once."""
+        api = self.api.expiry_warning(wall_us) if self.api else self.own_warning
         page = self.page.expiry_warning(wall_us) if self.page and self.page != self.api else ""
         return api, page
 
@@ -143,7 +141,7 @@ def read_certificate(chain: Path) -> Certificate:
     subject = _element_at(der, times.end())
     public_key = _element_at(der, times.end() + len(subject))
     key_pin = "sha256//" + base64.b64encode(hashlib.sha256(public_key).digest()).decode()
-    return Certificate(file=chain, sha256=sha256, validity_wall_us=validity, key_pin=key_pin)
+    return Certificate(file=chain, sha256=sha256, validity_wall_us=validity, key_pin=key_pin, der=der)
 
 
 def _element_at(der: bytes, start: int) -> bytes:

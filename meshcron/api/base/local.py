@@ -30,6 +30,8 @@ class LocalConnection(HTTPConnection):
     """A connection in memory. The future `response` gets the complete response, or None if the response has more than
     `most` bytes or was aborted."""
 
+    stream = None
+
     def __init__(self, most: int) -> None:
         self.context = LocalPeer()
         self.response: asyncio.Future[ForwardedResponse | None] = asyncio.get_running_loop().create_future()

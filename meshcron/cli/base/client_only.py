@@ -12,6 +12,7 @@ _RUN_IT_THERE = "Run it on a machine of the cluster"
 REMEDIES = {
     **dict.fromkeys(("install", "join", "up"), _BE_A_CLIENT),
     **dict.fromkeys(("uninstall", "service", "config", "recover", "key show", "ui --share"), _RUN_IT_THERE),
+    "certificate": "Run it on the machine of the agent, and name a copy of its output in MESHCRON_CA_FILE here",
     "ui --unshare": "Run it on the machine that shares the page",
     "restore": "Run it on the Linux machine that takes the backup",
     "doctor": f'{_RUN_IT_THERE}, or try "meshcron status" here',

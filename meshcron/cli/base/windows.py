@@ -32,8 +32,8 @@ def _write_utf_8() -> None:
 
 
 def _unquote_variables() -> None:
-    """cmd.exe keeps the quotes of `set MESHCRON_TOKEN="..."`. No URL or token begins or ends with one."""
-    for name in ("MESHCRON_URL", "MESHCRON_TOKEN"):
+    """cmd.exe keeps the quotes of `set MESHCRON_TOKEN="..."`. No URL, token or path begins or ends with one."""
+    for name in ("MESHCRON_URL", "MESHCRON_TOKEN", "MESHCRON_CA_FILE"):
         if name in os.environ:
             os.environ[name] = os.environ[name].strip("\"' ")
 

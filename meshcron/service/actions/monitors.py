@@ -36,10 +36,19 @@ async def replace_ping_url(service: Service, caller: Caller, name: str, node_id:
     response = await service.write(JobResponse, SetPingUrl(name, secret_hash(secret), caller.actor))
     online = (member for member in service.cluster.member_views() if member.status == ALIVE)
     members = sorted(online, key=lambda member: (member.node_id != node_id, not member.can_vote))
-    bases = [*(member.ping_url for member in members), public_url, *(member.url for member in members)]
-    bases.append(service.cluster.page_url())  # last, because a shared page often has a self-signed certificate
+    ping_ports = [member.ping_url for member in members if _address(member.ping_url) != _address(member.url)]
+    bases = [*ping_ports, public_url, *(member.ping_url or member.url for member in members)]
+    bases.append(service.cluster.page_url())  # last, because a shared page often has the agent's own certificate
     path = PING_PATH + secret
-    return PingUrl(response.view, path, [base + path for base in dict.fromkeys(bases) if base])
+    urls: dict[str, str] = {}
+    for base in filter(None, bases):
+        urls.setdefault(_address(base), base + path)
+    return PingUrl(response.view, path, list(urls.values()))
+
+
+def _address(url: str) -> str:
+    """A URL without its scheme. One port serves both HTTP and HTTPS."""
+    return url.partition("://")[2]
 
 
 async def record_ping(service: Service, sha256: str, ping: Ping) -> None:

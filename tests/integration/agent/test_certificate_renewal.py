@@ -83,7 +83,7 @@ def test_the_pages_own_certificate_is_replaced_before_it_expires_although_its_fi
     [port] = free_ports([HERE], 1)
     agent.start("--share-http", f"{HERE}:{port}")
     chain, key = issue(tmp_path, 3)
-    (agent.directory / "share.pem").write_text(key.read_text() + chain.read_text())
+    (agent.directory / "tls.pem").write_text(key.read_text() + chain.read_text())
     reload(agent)
     assert ssl.get_server_certificate((HERE, port)) != chain.read_text()
     assert warnings(agent) == []

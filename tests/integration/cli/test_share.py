@@ -52,13 +52,13 @@ def test_the_web_ui_stays_shared_across_a_restart_until_it_is_unshared(agent: Re
     [link] = result.stdout.splitlines()
     printed, base = fingerprint(link), link.partition("/ui/")[0]
     assert [part for part in (printed, "█", "role operator, within 10 minutes") if part not in result.stderr] == []
-    trusted = str(agent.directory / "share.pem")
+    trusted = str(agent.directory / "ca.crt")
     with requests.Session() as browser:
         form = dict(re.findall(r'type="hidden" name="(\w+)" value="(\w+)"', browser.get(link, verify=trusted).text))
         assert browser.post(link, form, verify=trusted).url == f"{base}/ui/"
         assert [browser.get(f"{base}/v1/{one}", verify=trusted).status_code for one in ("jobs", "tokens")] == [200, 403]
     assert requests.get(link, verify=trusted, timeout=10).status_code == 401
-    assert (agent.directory / "share.pem").stat().st_mode & 0o777 == 0o600
+    assert (agent.directory / "tls.pem").stat().st_mode & 0o777 == 0o600
 
     agent.stop()
     agent.start()

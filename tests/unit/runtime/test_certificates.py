@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
-from meshcron.runtime.certificates import Certificate, ServedCertificates, read_certificate, server_context
+from meshcron.runtime.certificates import Certificate, read_certificate, server_context
 from tests.certificates import certificate, dated_certificate
 
 
@@ -34,16 +34,6 @@ def test_the_warning_begins_in_the_last_tenth_of_the_lifetime_and_at_most_30_day
     first_us = days * DAY_US - hours_before * HOUR_US
     assert served.expiry_warning(first_us - 1) == ""
     assert " expires on " in served.expiry_warning(first_us)
-
-
-def test_the_pages_own_certificate_needs_only_a_reload() -> None:
-    served = ServedCertificates()
-    served.page = Certificate(file=Path("share.pem"), sha256="", validity_wall_us=(0, DAY_US), is_generated=True)
-    warning = (
-        "the self-signed certificate of the shared page expired on 1970-01-02 00:00 UTC. "
-        'Try: create a new one with "systemctl reload meshcron" (SIGHUP), and accept it in each browser'
-    )
-    assert served.expiring(2 * DAY_US) == ("", warning)
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")

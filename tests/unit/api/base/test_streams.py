@@ -13,6 +13,7 @@ import pytest
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
+from meshcron.daemon.api_tls import fixed
 from meshcron.runtime.certificates import server_context
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -47,10 +48,9 @@ def test_tls_handshake_byte_inside_a_request_is_not_taken_for_tls(admin: Client)
     assert "not JSON" in response.error["message"]
 
 
-def test_an_http_request_to_the_https_port_gets_an_unencrypted_error_response(
+def test_a_port_with_tls_also_serves_plain_http_to_loopback(
     cluster: FakeCluster, settings: ApiSettings, loop: asyncio.AbstractEventLoop, tmp_path: Path
 ) -> None:
-    """The response is a 400 which says that the port serves HTTPS. HTTPS requests to the same port still work."""
     key, certificate = tmp_path / "key.pem", tmp_path / "cert.pem"
     made = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     names = ["-days", "2", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
@@ -58,7 +58,7 @@ def test_an_http_request_to_the_https_port_gets_an_unencrypted_error_response(
 
     async def listen() -> ApiServer:
         app = make_app(cluster.service(), settings, wall_clock_us=lambda: 0, monotonic=lambda: 0.0)
-        return serve(app, "127.0.0.1", 0, server_context(certificate, key))
+        return serve(app, "127.0.0.1", 0, fixed(server_context(certificate, key)))
 
     async def close() -> None:
         server.stop()
@@ -66,8 +66,7 @@ def test_an_http_request_to_the_https_port_gets_an_unencrypted_error_response(
 
     server = asyncio.run_coroutine_threadsafe(listen(), loop).result(20)
     try:
-        response = Client(server.port)("GET", "/health")
-        assert (response.status, response.error["message"]) == (400, "request: this port serves HTTPS, not HTTP")
+        assert Client(server.port)("GET", "/v1/jobs").status == 401
         trusting = ssl.create_default_context(cafile=certificate)
         connection = http.client.HTTPSConnection("localhost", server.port, timeout=20, context=trusting)
         connection.request("GET", "/health")
