@@ -206,10 +206,9 @@ def test_auth_off_is_refused_beyond_loopback_without_trust_lan() -> None:
     assert any("auth is off" in warning for warning in trusted.warnings())
 
 
-def test_plain_http_beyond_loopback_causes_a_warning() -> None:
-    """Unencrypted HTTP on a network address is allowed with a warning. A TLS certificate removes the warning."""
-    assert "not encrypted" in load({"http": "0.0.0.0:80"}, {}, [], MACHINE).warnings()[0]
-    assert load({"http": "0.0.0.0:80", "tls_cert": "/c", "tls_key": "/k"}, {}, [], MACHINE).warnings() == []
+def test_trust_lan_beyond_loopback_causes_a_warning() -> None:
+    assert "not encrypted" in load({"http": "0.0.0.0:80", "trust_lan": True}, {}, [], MACHINE).warnings()[0]
+    assert load({"http": "0.0.0.0:80"}, {}, [], MACHINE).warnings() == []
     assert load({}, {}, [], MACHINE).warnings() == []
 
 
@@ -225,7 +224,8 @@ def test_plain_http_beyond_loopback_causes_a_warning() -> None:
 )
 def test_the_web_ui_url_is_derived_from_the_http_address(http: str, page: str) -> None:
     """The URL is empty for a loopback address or port 0, and has no host for a wildcard address."""
-    assert load({"http": http}, {}, [], MACHINE).page == page
+    config, trusting = (load({"http": http, "trust_lan": trusts}, {}, [], MACHINE) for trusts in (False, True))
+    assert (config.page, config.ping_page, trusting.page) == (page.replace("http", "https"), page, page)
 
 
 def test_a_tls_certificate_and_its_key_require_each_other() -> None:
@@ -351,7 +351,6 @@ def test_proxy_groups_are_mapped_to_roles_by_flags_or_a_table(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("given", "field"),
     [
-        ({"proxy": ["10.0.0.5"]}, "proxy_role"),
         ({"proxy": ["proxy.example"]}, "--proxy"),
         ({"proxy_role": ["staff"]}, "--proxy-role"),
         ({"proxy_role": ["staff=boss"]}, "--proxy-role"),
