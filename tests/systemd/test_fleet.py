@@ -51,7 +51,7 @@ class Fleet:
         for machine in self.control, self.client:
             write(machine, ".ssh/config", "User alice\nStrictHostKeyChecking accept-new\n")
             keys += machine.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519 && cat .ssh/id_ed25519.pub")
-        for server in self.servers.values():
+        for server in self.control, *self.servers.values():
             server.run("useradd --create-home alice && systemctl enable --now ssh")
             write(server, "/home/alice/.ssh/authorized_keys", keys)
             write(server, "/etc/sudoers.d/alice", "alice ALL=(ALL) NOPASSWD: ALL\n", "440")
@@ -76,9 +76,9 @@ class Fleet:
             assert [job["name"] for job in server.json("meshcron ls --json")] == ["backup", "deploy"]
 
 
-def check_original_routes(client, address):
+def check_original_routes(client, define_call, address):
     for route in ROUTES:
-        command = route.curl(address, NEW_JOB["name"]) + r" -w '\n%{http_code}'"
+        command = define_call + route.curl(address, NEW_JOB["name"]) + r" -w '\n%{http_code}'"
         body, _, code = client.run(command).rpartition("\n")
         assert code == route.status[:3], (command, body)
         assert_fields(json.loads(body), route.fields)
@@ -152,29 +152,32 @@ def test_five_servers_meet_by_mdns_and_give_pipelines_their_results_across_a_pow
 
     assert client.attempt("command -v meshcron").returncode == 1
     assert client.attempt("curl db1:8080/health").returncode == 7  # connection refused
-    on_server, on_client = blocks("Call the API from another machine")
+    on_server, *on_client = blocks("Call the API from another machine")
     db1.run(on_server)
-    assert client.json(on_client)["agent"]["name"] == "db1"
-    check_original_routes(client, "db1.example.org:8080")
+    assert client.json("".join(on_client))["agent"]["name"] == "db1"
+    [define_call] = re.findall(r"(?m)^call\(\).*\n", on_client[-1])
+    check_original_routes(client, define_call, "https://db1.example.org:8080")
 
     write(fleet.control, GROUP_VARS, *blocks("Give the API one address", "yaml"))
     assert fleet.play() == list(ROLES)
-    fleet.control.run(*blocks("Give the API one address"))
-    client.run("sed -i s/db1/cron/ .netrc")
-    write(fleet.control, ".netrc", client.run("cat .netrc"), "600")
+    *on_balancer, trust = blocks("Give the API one address")
+    fleet.control.run("".join(on_balancer))
+    client.run(trust + "sed -i 's/^machine db1/machine cron/' .meshcron-netrc")
+    for file in (".meshcron-netrc", "meshcron.pem"):
+        write(fleet.control, file, client.run(f"cat {file}"), "600")
     reached, sources = set(), (f"127.0.{number // 250}.{number % 250 + 1}" for number in itertools.count())
 
     def all_agents_responded():
         """haproxy chooses the agent by the client's address."""
-        request = f"curl -fn --interface {next(sources)} --connect-to ::127.0.0.1: cron.example.org:8080/v1/"
-        reached.add(fleet.control.json(request)["agent"]["name"])
+        request = f"call -f --interface {next(sources)} --connect-to ::127.0.0.1: https://cron.example.org:8080/v1/"
+        reached.add(fleet.control.json(define_call + request)["agent"]["name"])
         return reached == set(ROLES)
 
     wait_for(all_agents_responded, "every agent behind haproxy", 60)
     wait_for(lambda: (mesh(db1)["leader"], mesh(db1)["voters"]) == ("db1", 5), "db1 to lead five voters", 180)
     check_deployment(fleet)
 
-    secrets = fleet.key, client.run("cat .netrc").split()[-1], client.run("cat pipeline.token").strip()
+    secrets = fleet.key, client.run("cat .meshcron-netrc").split()[-1], client.run("cat pipeline.token").strip()
     for server in fleet.servers.values():
         journal = server.run("journalctl --all")  # sudo and Ansible log their arguments
         assert [secret for secret in secrets if secret in journal] == []

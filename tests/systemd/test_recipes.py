@@ -399,23 +399,22 @@ def test_home_assistant_recipe_reads_and_runs_a_job(machines, web1):
     assistant.run(f"echo {web1.address} web1 >>/etc/hosts")
     web1.run("meshcron add backup @daily --one -- true")
     [script], [text] = blocks("Add a sensor"), blocks("Add a sensor", "yaml")
-    token = web1.run(script).split()[-1]
-    configuration = yaml.safe_load(text.replace("!secret meshcron", f"Bearer {token}"))
-    [sensor], [button] = configuration["sensor"], configuration["template"][0]["button"]
-    command = configuration["rest_command"][button["press"][0]["action"].removeprefix("rest_command.")]
-
-    def send(method, url, headers):
-        return assistant.json(f"curl -sSf -X {method.upper()} -H 'Authorization: {headers['Authorization']}' {url}")
+    web1.run(script)
+    for file in ("meshcron.pem", "meshcron.header"):
+        assistant.run(f"install -D /dev/stdin /config/{file}", stdin=web1.run(f"cat {file}"))
+    configuration = yaml.safe_load(text)
+    sensor, [button] = configuration["command_line"][0]["sensor"], configuration["template"][0]["button"]
+    command = configuration["shell_command"][button["press"][0]["action"].removeprefix("shell_command.")]
 
     def read():
-        return send("get", sensor["resource"], sensor["headers"])
+        return assistant.json(sensor["command"])
 
     def state():
         return Template(sensor["value_template"]).render(value_json=read())
 
     wait_for(lambda: not web1.attempt("meshcron show backup").returncode, "the leader", 30)
     assert state() == "new"
-    send(**command)
+    assistant.run(command)
     wait_for(lambda: state() == "ok", "the run", 30)
     assert all(read()[name] for name in sensor["json_attributes"])
 

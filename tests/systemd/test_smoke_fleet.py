@@ -14,7 +14,8 @@ from tests.systemd.fleet_guide import ansible_and_haproxy, blocks, write
 pytestmark = pytest.mark.systemd
 
 CONFIG = 'http = "0.0.0.0:8080"\napi_names = ["cron.example.org", "db1.example.org"]\n'
-BALANCER = "http://cron.example.org:8080"
+BALANCER = "https://cron.example.org:8080"
+CURL = "curl -f --cacert meshcron.pem"
 
 
 def server_with_playbook(machines):
@@ -77,16 +78,19 @@ def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_unt
     write(balancer, "/etc/hosts", f"127.0.0.1 localhost cron.example.org\n{hosts}")
 
     balancer.run("cp -r /src/conf/fleet fleet")
-    balancer.run(*blocks("Give the API one address"))
+    write(balancer, "fleet/agents.pem", "".join(server.run("meshcron certificate") for server in servers.values()))
+    _, *on_balancer, _ = blocks("Give the API one address")
+    balancer.run("".join(on_balancer) + "cp /etc/haproxy/cron.pem meshcron.pem")
 
     def responding_agent():
-        return balancer.json(f"curl -f -u alice:{token} {BALANCER}/v1/")["agent"]["name"]
+        return balancer.json(f"{CURL} -u alice:{token} {BALANCER}/v1/")["agent"]["name"]
 
-    wait_for(lambda: balancer.attempt(f"curl -f -u alice:{token} {BALANCER}/v1/").returncode == 0, "haproxy", 60)
+    wait_for(lambda: balancer.attempt(f"{CURL} -u alice:{token} {BALANCER}/v1/").returncode == 0, "haproxy", 60)
+    variables = f"MESHCRON_URL={BALANCER} MESHCRON_CA_FILE=meshcron.pem MESHCRON_TOKEN={token}"
     for _ in range(3):
-        link = balancer.json(f"MESHCRON_URL={BALANCER} MESHCRON_TOKEN={token} /opt/meshcron/bin/meshcron ui --json")
-        balancer.run(f"rm -f cookies && curl -f --cookie-jar cookies '{link['url']}'")
-        assert balancer.json(f"curl -f --cookie cookies {BALANCER}/v1/jobs") == []
+        link = balancer.json(f"{variables} /opt/meshcron/bin/meshcron ui --json")
+        balancer.run(f"rm -f cookies && {CURL} --cookie-jar cookies '{link['url']}'")
+        assert balancer.json(f"{CURL} --cookie cookies {BALANCER}/v1/jobs") == []
 
     # The first request arrives before the health checks have noticed, so it needs a retry on the other server.
     first = responding_agent()
@@ -95,23 +99,22 @@ def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_unt
     assert {first, responding_agent()} == servers.keys()
 
 
-def test_renewing_the_token_replaces_its_line_in_netrc_and_a_failed_attempt_keeps_it(machines):
+def test_renewing_the_token_replaces_its_file_and_a_failed_attempt_keeps_it(machines):
     """The server is its own client."""
     server = machines.add_with_package()
     write(server, "/etc/meshcron/meshcron.toml", CONFIG)
     write(server, "/etc/hosts", "127.0.0.1 localhost db1.example.org\n")
     write(server, "/usr/local/bin/ssh", '#!/bin/sh\nshift\nexec "$@"\n', "755")
-    other = "machine git.example.org login alice password other\n"
-    write(server, ".netrc", other)
     server.run(INSTALL)
-    _, save_token = blocks("Call the API from another machine")
+    _, save_certificate, save_token = blocks("Call the API from another machine")
+    server.run(save_certificate)
     save_token = save_token.removeprefix("set -e\n")  # as in a terminal
 
     server.run(save_token)
     server.run("meshcron token rm alice")
     assert "agent" in server.json(save_token)
-    renewed = server.run("cat .netrc")
-    assert re.fullmatch(rf"{other}machine db1.example.org login alice password \S+\n", renewed)
+    renewed = server.run("cat .meshcron-netrc")
+    assert re.fullmatch(r"machine db1.example.org login alice password \S+\n", renewed)
 
     assert "already exists" in server.attempt(save_token).stderr
-    assert server.run("cat .netrc") == renewed
+    assert server.run("cat .meshcron-netrc") == renewed

@@ -75,10 +75,10 @@ def site(tmp_path_factory):
 
 
 def documented(heading):
-    """The first nginx block of a section of the manual."""
+    """The first nginx block of a section of the manual, for an agent on loopback, which has no certificate."""
     section = (ROOT / "docs/proxies.md").read_text().partition(f"# {heading}\n")[2]
     block = re.search(r"```nginx\n(.*?)```", section, re.DOTALL)[1]
-    return re.sub(r"http://[\d.]+:8080", "AGENT", block)
+    return re.sub(r"https?://[\d.]+:8080", "AGENT", re.sub(r" *proxy_ssl_.*\n", "", block))
 
 
 @pytest.mark.parametrize(

@@ -726,9 +726,9 @@ MONITORED = {
 def sensor_state(agent, name):
     """What the sensor of the recipe for Home Assistant shows for a job."""
     recipes = (ROOT / "docs/recipes.md").read_text()
-    text = re.search(r"```yaml\n(sensor:.*?)```", recipes, re.DOTALL)[1]
-    [sensor] = yaml.safe_load(text.replace("!secret", ""))["sensor"]
-    response = agent.call("GET", urlsplit(sensor["resource"]).path.replace("backup", name))
+    text = re.search(r"```yaml\n(command_line:.*?)```", recipes, re.DOTALL)[1]
+    sensor = yaml.safe_load(text)["command_line"][0]["sensor"]
+    response = agent.call("GET", urlsplit(sensor["command"].split()[-1]).path.replace("backup", name))
     return Template(sensor["value_template"], undefined=StrictUndefined).render(value_json=response)
 
 
