@@ -42,6 +42,7 @@ SOURCES = (
     "tls.py",
     "domain/constants.py",
     "runtime/processes/mask_output.py",
+    "runtime/processes/secret_forms.py",
     *(f"runtime/processes/http_{name}.py" for name in ("connections", "context", "redirects", "request", "variables")),
     *(f"runtime/processes/sender/{name}.py" for name in ("program", "request", "searches")),
 )

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 
 from meshcron.runtime.processes.http_context import RequestContext
 from meshcron.runtime.processes.http_request import run_request
-from meshcron.runtime.processes.mask_output import Masker
+from meshcron.runtime.processes.mask_output import Masker, masker_for
 from meshcron.runtime.processes.sender.searches import Searches
 from meshcron.tls import client_context
 
@@ -95,7 +95,7 @@ class Request(RequestContext):
     def _read_job(self) -> dict[str, str]:
         job = json.loads(os.pread(self._job, os.fstat(self._job).st_size, 0))
         self.env, self._deadline_boot_us = job["env"], job["deadline_boot_us"]
-        self._masker = Masker(map(bytes.fromhex, job["masked"]))
+        self._masker = masker_for(job["masked"])
         config: dict[str, str] = json.loads(job["config"])
         return config
 

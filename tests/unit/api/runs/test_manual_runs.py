@@ -75,6 +75,25 @@ def test_the_exec_endpoint_runs_a_command_as_a_hidden_job_on_the_selected_machin
 
 
 @pytest.mark.parametrize(
+    ("command", "program"),
+    [
+        ("PGPASSWORD=hunter2 psql", ""),
+        ("PGPASSWORD='a hunter2' psql", ""),
+        ("KEY=ab/hunter2; deploy", ""),
+        ("'PGPASSWORD=hunter2' psql", ""),
+        ("PW=$(echo hunter2) psql", ""),
+        ("login<<<hunter2", "login-"),
+        ("true;PW=hunter2 psql", "true-"),
+        (" ./bin/run-parts --password=hunter2", "runparts-"),
+        ("#!/bin/bash\nPW=hunter2", "bash-"),
+    ],
+)
+def test_the_name_of_a_one_off_command_has_only_its_program(admin: Client, command: str, program: str) -> None:
+    name = admin("POST", "/v1/exec", {"command": command, "all": True}).json["name"]
+    assert name[:-8] == f"exec-{program}"
+
+
+@pytest.mark.parametrize(
     ("body", "field"),
     [
         ({"all": True}, "command"),

@@ -48,7 +48,7 @@ def test_secrets_are_provided_as_variables_and_as_private_files(memory: Path) ->
     found = secrets.open_secrets(given, VAULT, secrets.directory_of(str(memory), "x1"))
     path = memory / "meshcron-x1" / "TLS"
     assert found.env == {"PASSWORD": "hunter2", "TLS": str(path)}
-    assert found.masked == {b"hunter2", PEM.strip().encode(), b"-----BEGIN", b"MIIEvgIBADANBg"}
+    assert found.masked == {b"hunter2", PEM.encode()}
     assert "hunter2" not in repr(found)
     secrets.write_files(found.files, 0, None)
     assert (path.read_text(), path.stat().st_mode & 0o777, path.parent.stat().st_mode & 0o777) == (PEM, 0o600, 0o700)
