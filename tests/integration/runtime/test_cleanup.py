@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 from meshcron.domain.model import Execution, Status
 from meshcron.runtime.cleanup import Cleanup
@@ -25,6 +26,7 @@ def make_cleanup(stage: Stage, records: dict[str, Execution], total_bytes_max: i
         stage.processes,
         records.get,
         is_replica=lambda: True,
+        ask_pruned=AsyncMock(),
         recovered_wall_us=lambda: 0,
         orphan_age_us=0,
         total_bytes_max=total_bytes_max,

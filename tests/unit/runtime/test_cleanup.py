@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -12,7 +12,9 @@ import pytest
 from meshcron import pacing
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status
+from meshcron.errors import NoLeader
 from meshcron.runtime.cleanup import (
+    ASKED_MAX,
     CAP_SWEEP_SECONDS,
     FIRST_SWEEP_SECONDS,
     LOOK_SECONDS,
@@ -32,6 +34,8 @@ class Disk:
     def __init__(self) -> None:
         self.outputs: dict[str, ExecutionFiles] = {}
         self.records: dict[str, Execution] = {}
+        self.on_leader: set[str] | None = set()
+        """The executions of which the leader has a record; None if it does not respond."""
         self.busy: set[str] = set()
         self.forgotten: list[str] = []
         self.kept_bytes = 0
@@ -52,6 +56,12 @@ class Disk:
         self.walks += 1
         yield from list(self.outputs.values())
 
+    async def ask_pruned(self, execution_ids: Sequence[str]) -> set[str]:
+        assert len(execution_ids) <= ASKED_MAX
+        if self.on_leader is None:
+            raise NoLeader("timed out")
+        return set(execution_ids) - self.on_leader
+
     def is_over(self, execution_id: str) -> bool:
         return execution_id not in self.busy
 
@@ -66,6 +76,7 @@ class Disk:
 def make_cleanup(disk: Disk, **more: Any) -> Cleanup:
     defaults: dict[str, Any] = {
         "is_replica": lambda: True,
+        "ask_pruned": disk.ask_pruned,
         "recovered_wall_us": lambda: 0,
         "orphan_age_us": DAY_US,
         "total_bytes_max": 10_000,
@@ -76,8 +87,10 @@ def make_cleanup(disk: Disk, **more: Any) -> Cleanup:
 
 def sweep(disk: Disk, **more: Any) -> list[str]:
     """Run one complete sweep, and return the outputs that remain."""
-    for _ in make_cleanup(disk, **more).sweep():
+    cleanup = make_cleanup(disk, **more)
+    for _ in cleanup.sweep():
         pass
+    asyncio.run(cleanup.drop_pruned())
     return sorted(disk.outputs)
 
 
@@ -121,6 +134,16 @@ def test_an_agent_that_is_not_a_replica_deletes_job_outputs_only_when_they_are_o
     assert sweep(disk, is_replica=lambda: False, orphan_age_us=601 * MINUTE_US) == ["now", "yesterday"]
     assert sweep(disk, is_replica=lambda: False, orphan_age_us=600 * MINUTE_US) == ["now"]
     assert sweep(disk) == []
+
+
+def test_a_worker_deletes_an_old_output_only_when_the_leader_has_no_record_of_it() -> None:
+    disk = Disk()
+    for number in range(2 * ASKED_MAX + 1):
+        disk.add(f"e{number}", status="", minutes_ago=10**6, size=1)
+    disk.on_leader = None
+    assert len(sweep(disk, is_replica=lambda: False)) == 2 * ASKED_MAX + 1
+    disk.on_leader = {"e1", "e700"}
+    assert sweep(disk, is_replica=lambda: False) == ["e1", "e700"]
 
 
 def test_cleanup_temporarily_keeps_the_outputs_from_before_a_cluster_recovery() -> None:
@@ -181,7 +204,7 @@ def test_output_cleanup_works_in_small_batches(monkeypatch: pytest.MonkeyPatch) 
 
     cleaner = Cleanup(
         disk, record, is_replica=lambda: True, recovered_wall_us=lambda: 0, orphan_age_us=0, total_bytes_max=1000,
-        wall_clock_us=lambda: NOW_US,
+        wall_clock_us=lambda: NOW_US, ask_pruned=disk.ask_pruned,
     )  # fmt: skip
     for _ in cleaner.sweep():
         batch_sizes.append(count)
