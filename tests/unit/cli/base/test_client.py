@@ -307,6 +307,24 @@ def test_following_output_requests_one_chunk_after_another_until_it_ends(scripte
     assert [line.split(b"offset=")[1].split(b"&")[0] for line in server.received] == [b"0", b"4", b"4", b"99"]
 
 
+@pytest.mark.parametrize("next_offset", [99, 35])
+def test_a_stream_reports_missing_bytes_only_if_the_offsets_confirm_them(
+    scripted_server: Any, next_offset: int
+) -> None:
+    """With the offset 35, the job itself has printed the line."""
+    line = b"\n[meshcron: 95 bytes not kept]\n"
+    server = scripted_server(
+        chunked(b"one\n", line, b"z"), output_chunk(line, "false", next_offset), output_chunk(b"z", "true", 100)
+    )
+    content, error = b"", ""
+    try:
+        for chunk in Client(ApiAccess(server.url, "t")).output("a", "7-x", follow=True):
+            content += chunk
+    except Failure as failure:
+        error = str(failure)
+    assert (content, "95 bytes were not kept" in error) == (b"one\n" + line + b"z", next_offset == 99)
+
+
 def test_stored_output_is_read_in_chunks_with_their_next_offsets(scripted_server: Any) -> None:
     """Reading stops at an empty chunk, or at the last one."""
     server = scripted_server(
@@ -316,8 +334,8 @@ def test_stored_output_is_read_in_chunks_with_their_next_offsets(scripted_server
         output_chunk(b"two", "true", 102),
     )
     client = Client(ApiAccess(server.url, "t"))
-    assert list(client.output_chunks("a", "7-x")) == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]
-    assert list(client.output_chunks("a", "7-x", 99)) == [(b"two", 102)]
+    assert [chunk[:2] for chunk in client.output_chunks("a", "7-x")] == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]
+    assert [chunk[:2] for chunk in client.output_chunks("a", "7-x", 99)] == [(b"two", 102)]
     assert [line.split(b" ")[1].partition(b"?")[2] for line in server.received] == [
         b"offset=0&piece=true",
         b"offset=4&piece=true",

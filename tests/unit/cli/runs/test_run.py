@@ -127,8 +127,8 @@ def test_commands_warn_once_if_only_the_end_of_an_output_is_available(cli: Any, 
     script_polls(agent, lambda: (agent.executions.append(execution()), agent.outputs.update({"1-one": b"end\n"})))
     for command in ("run hello --wait", "output hello", "output hello --follow"):
         result = cli(*command.split())
-        assert (result.exit_code, result.stdout) == (0, "end\n")
-        assert result.stderr.count("only the end of the output (108,894 bytes in total)") == bool(tail_of)
+        assert (result.exit_code, result.stdout) == (bool(tail_of) and "--wait" not in command, "end\n")
+        assert result.stderr.count("the output is incomplete: 108,890 bytes") == bool(tail_of)
         assert len(result.stderr.splitlines()) == bool(tail_of)
 
 
@@ -286,7 +286,7 @@ def test_an_unreachable_machine_does_not_block_the_output_of_others(cli: Any, ag
     )
     result = cli("run", "hello", "--wait")
     assert (result.exit_code, result.stdout) == (1, "one: a\ntwo: b\n")
-    message = "one: the rest of the output is not available; meshcron output hello 1-one may show it later\n"
+    message = "one: the output after byte 2 is not available; meshcron output hello 1-one may show it later\n"
     assert result.stderr == message + "one: lost, attempt 1\n"
     assert [each.path for each in agent.requests].count("/v1/runs/run-1") == 4
 
