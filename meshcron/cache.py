@@ -7,13 +7,13 @@ import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
-class Cache(Generic[Key, Value]):
+class Cache[Key: Hashable, Value]:
     """A cache that evicts the least recently used value when it is full.
 
     Each value is stored with a `version`: the inputs that it was computed from, or None if the key determines it.
@@ -41,12 +41,12 @@ class Cache(Generic[Key, Value]):
 
 
 @dataclass
-class _Computation(Generic[Value]):
+class _Computation[Value]:
     result: asyncio.Future[Value]
     expires: float = math.inf
 
 
-class SharedResults(Generic[Key, Value]):
+class SharedResults[Key: Hashable, Value]:
     """Caches the results of coroutines. Tasks that ask while a result is being computed wait for that result."""
 
     def __init__(self, capacity: int, monotonic: Callable[[], float], max_age: Callable[[float], float]) -> None:

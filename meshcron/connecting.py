@@ -48,7 +48,7 @@ def connect(server: tuple[str, int], seconds: float | None, _source: object = No
     return connection
 
 
-def attempts(addresses: Sequence[Address], wait_seconds: float) -> Generator[socket.socket | None, None, None]:
+def attempts(addresses: Sequence[Address], wait_seconds: float) -> Generator[socket.socket | None]:
     """Try a host's addresses in order, without giving up a slow one. Closing the generator ends the open attempts.
 
     Yields None after each wait of at most `wait_seconds`, and finally the first socket that connects, which does not

@@ -13,7 +13,7 @@ BUDGET_SECONDS = 0.001
 Item = TypeVar("Item")
 
 
-async def paced(items: Iterable[Item]) -> AsyncIterator[Item]:
+async def paced[Item](items: Iterable[Item]) -> AsyncIterator[Item]:
     """Iterates over `items`, and yields to the event loop whenever the time budget is used up.
 
         async for job in paced(jobs):
@@ -30,7 +30,7 @@ async def paced(items: Iterable[Item]) -> AsyncIterator[Item]:
             deadline = perf_counter() + BUDGET_SECONDS
 
 
-def batches(items: Iterable[Item]) -> Iterator[list[Item]]:
+def batches[Item](items: Iterable[Item]) -> Iterator[list[Item]]:
     """Groups the items of a lazy iterable into lists that each take one time budget to produce. No list is empty.
 
     Use it where each batch is processed as a whole, such as one write of a streamed response.

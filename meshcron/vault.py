@@ -138,7 +138,7 @@ def open_sealed(secret_key: bytes, sealed: str) -> str:
 
     try:
         return SealedBox(PrivateKey(secret_key)).decrypt(base64.b64decode(sealed)).decode()
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         raise Locked("it was encrypted for another key, or is damaged") from None
 
 
@@ -171,7 +171,7 @@ def decrypt(key: bytes, name: str, encrypted: bytes) -> bytes:
 
     try:
         return bytes(_box(key).decrypt(encrypted, name.encode()))
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         raise Locked(_DAMAGED) from None
 
 

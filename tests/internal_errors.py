@@ -54,7 +54,7 @@ def new_errors(texts: Collection[str]) -> list[str]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Check the logs right after the test, before its fixtures delete them."""
     try:
         yield

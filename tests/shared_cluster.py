@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 import pytest
 
 Cluster = TypeVar("Cluster")
 
 
-class SharedCluster(ExitStack, Generic[Cluster]):
+class SharedCluster[Cluster](ExitStack):
     """Builds its cluster on first use, and closes it when the `with` block ends."""
 
     def __init__(self, session: pytest.Session, build: Callable[[], AbstractContextManager[Cluster]]) -> None:

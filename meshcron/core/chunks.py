@@ -32,7 +32,7 @@ def json_bytes(value: object) -> int:
     return len(_encoder.encode(value))
 
 
-def chunked(
+def chunked[Item](
     items: Iterable[Item], bytes_of: Callable[[Item], int], bytes_max: int, items_max: int = sys.maxsize
 ) -> Iterator[list[Item]]:
     """Split items into chunks of at most `bytes_max` bytes and `items_max` items.

@@ -107,7 +107,7 @@ class OwnCertificate:
         try:
             key_hash = base64.b64decode(read_certificate(self._data_dir / CA_FILE).key_pin.removeprefix("sha256//"))
             names_ca = key_hash[:16] in read_certificate(self._data_dir / TLS_FILE).der
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         return names_ca and (self._data_dir / CA_KEY_FILE).exists()
 
@@ -132,7 +132,7 @@ class OwnCertificate:
         try:
             key = file.read_text().partition(ssl.PEM_HEADER)[0]
             certificate = x509.server_certificate(ca_key, key, names, validity)
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             key = x509.new_key()
             certificate = x509.server_certificate(ca_key, key, names, validity)
         write_private(file, key + certificate)

@@ -23,18 +23,20 @@ def attempt_of(execution: Mapping[str, Any]) -> results.Attempt:
     return results.Attempt(execution["attempt"], execution["node_name"], execution["status"], is_gap)
 
 
-def last_attempts(executions: Iterable[Json]) -> list[Json]:
+def last_attempts[Json: Mapping[str, Any]](executions: Iterable[Json]) -> list[Json]:
     """The executions that no retry has replaced."""
     return results.last_attempts(executions, attempt_of)
 
 
-def first_failure(attempts: Iterable[Json]) -> Json | None:
+def first_failure[Json: Mapping[str, Any]](attempts: Iterable[Json]) -> Json | None:
     """The first of the last attempts whose code is not 0. The machines that a failed rollout skipped come last."""
     causes = sorted(attempts, key=lambda attempt: attempt["reason"].startswith(ROLLOUT_FAILED))
     return next((attempt for attempt in causes if _code(attempt)), None)
 
 
-def result_of(executions: Iterable[Json], as_attempt: Callable[[Json], results.Attempt]) -> tuple[str, int]:
+def result_of[Json: Mapping[str, Any]](
+    executions: Iterable[Json], as_attempt: Callable[[Json], results.Attempt]
+) -> tuple[str, int]:
     """The status and the exit code of a run, given all its executions. There must be at least one."""
     deciding = results.decisive(executions, as_attempt)
     status = results.worst(execution["status"] for execution in deciding)
@@ -42,7 +44,7 @@ def result_of(executions: Iterable[Json], as_attempt: Callable[[Json], results.A
     return status, _code(failure) if failure else 0
 
 
-def exit_code(executions: list[Json]) -> int:
+def exit_code[Json: Mapping[str, Any]](executions: list[Json]) -> int:
     """The exit code of a run that the command line has started; 0 if its success has deleted its executions."""
     return result_of(executions, attempt_of)[1] if executions else 0
 

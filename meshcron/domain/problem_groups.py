@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from msgspec import Struct
 
@@ -51,7 +51,7 @@ class Cause(NamedTuple):
         return f"{job_count:,} jobs {_VERBS[self.status]}"
 
 
-class Group(Struct, Generic[T], frozen=True):
+class Group[T](Struct, frozen=True):
     """Failures whose causes have the same key."""
 
     cause: Cause
@@ -73,7 +73,7 @@ def merged(causes: Sequence[Cause]) -> Cause:
     return first if all(cause.exit_code == first.exit_code for cause in causes) else first._replace(exit_code=None)
 
 
-def grouped(
+def grouped[T](
     items: Iterable[T], job: Callable[[T], str], cause: Callable[[T], Cause | None]
 ) -> tuple[list[Group[T]], list[T]]:
     """The groups, largest first, and the items that are in none. Items keep their order."""

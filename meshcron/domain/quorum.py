@@ -18,7 +18,7 @@ class Machine(Protocol):
 M = TypeVar("M", bound=Machine)
 
 
-def possible_leaders(machines: Iterable[M], *, on_etcd: bool) -> list[M]:
+def possible_leaders[M: Machine](machines: Iterable[M], *, on_etcd: bool) -> list[M]:
     """The machines that can be elected, online or not: the voters, or on etcd all machines except the workers."""
     if on_etcd:
         return [machine for machine in machines if machine.can_vote]

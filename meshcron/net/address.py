@@ -49,6 +49,6 @@ async def resolve_all(host: str) -> list[str]:
 def _parses(host: str, family: int) -> bool:
     try:
         socket.inet_pton(family, host)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True

@@ -58,7 +58,7 @@ class Probe:
             self._socket = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
             socket.inet_pton(family, self._address)
             code = self._socket.connect_ex((self._address, self._port))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             code = errno.EINVAL
         if code == errno.EINPROGRESS and self._socket is not None:
             loop = asyncio.get_running_loop()

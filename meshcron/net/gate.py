@@ -184,7 +184,7 @@ class Gate:
         try:
             async with asyncio.timeout(self._timeouts.handshake_ms / 1000):
                 return await connection.ask(await resolve(host), mesh_port, hello)
-        except (OSError, UnicodeError, zmq.ZMQError):
+        except OSError, UnicodeError, zmq.ZMQError:
             return None
 
     async def request_join(self, host: str, port: int, hello: Hello) -> GateMessage | None:

@@ -207,7 +207,7 @@ def raw_key(text: str) -> bytes:
 
     try:
         return bytes(z85.decode(text))
-    except (KeyError, struct.error):
+    except KeyError, struct.error:
         raise ValueError("not a key in Z85") from None
 
 

@@ -61,7 +61,7 @@ class Unpacker:
         frames, self._unfinished = self._unfinished, []
         try:
             chunk = _chunks.decode(received[0].removeprefix(MARKER))
-        except (MsgspecError, RecursionError):
+        except MsgspecError, RecursionError:
             raise Malformed("invalid chunk") from None
         if chunk.offset == 0:
             frames = []

@@ -49,7 +49,7 @@ async def _probe(
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             address = await resolve(host)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return "unknown_host"
     events: asyncio.Queue[int] = asyncio.Queue()
     event = 0

@@ -53,7 +53,7 @@ class InvitedClient:
             async with asyncio.timeout(SLOW.handshake_ms / 1000):
                 address = await resolve(place[0])
                 response = await connection.exchange(address, place[1], Header("", 0), request, REDEEM_RESPONSES)
-        except (OSError, UnicodeError, zmq.ZMQError):  # as in Gate.request_join
+        except OSError, UnicodeError, zmq.ZMQError:  # as in Gate.request_join
             pass
         self._rejections[place] = self._rejections.get(place, 0) + 1 if connection.refused else 0
         if connection.timed_out:

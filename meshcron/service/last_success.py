@@ -61,7 +61,7 @@ def _completed(service: Service, notice: Notice) -> Notice:
         return notice
     try:
         return _looked_up(service, notice)
-    except (UnknownJob, UnknownExecution):
+    except UnknownJob, UnknownExecution:
         pass  # deleted or pruned meanwhile
     except Exception:  # a database that cannot be read must not stop the alert
         log.exception("the last success cannot be read", job=notice.job)

@@ -10,7 +10,6 @@ SQLite 3.7.0 to 3.51.2 can lose the WAL.
 from __future__ import annotations
 
 import sqlite3
-import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -176,8 +175,7 @@ def _writing(path: Path) -> sqlite3.Connection:
         f"cache_size = -{WRITER_CACHE_KIB}",
     ):
         connection.execute(f"PRAGMA {pragma}")
-    if sys.version_info >= (3, 12):
-        connection.setconfig(sqlite3.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, True)
+    connection.setconfig(sqlite3.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, True)
     return connection
 
 

@@ -79,7 +79,7 @@ class Reading:
         try:
             yield from source.execute(sql)
             self.whole = True
-        except (sqlite3.DatabaseError, UnicodeDecodeError):
+        except sqlite3.DatabaseError, UnicodeDecodeError:
             return
 
 
@@ -112,7 +112,7 @@ def _reaches(applied: LogBase, run: list[LogBase]) -> bool:
 def _valid(shape: Shape, found: list[tuple[Any, ...]]) -> list[tuple[SqlValue, ...]]:
     try:
         return [shape.values(row) for row in shape.rows(found)]
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         if len(found) == 1:
             return []
         return [values for columns in found for values in _valid(shape, [columns])]
@@ -269,7 +269,7 @@ def _rescue(
             raise StartRefused("the catalog is too damaged to salvage. Restore a backup.")
         try:
             entry = applied(meta)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise StartRefused("the catalog has lost its position in the log. Restore a backup.") from None
         found = readable_log(source)
         base, log = chain_through(entry, _base(source, found), found)

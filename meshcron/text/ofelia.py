@@ -125,7 +125,7 @@ def _variables(label: str) -> dict[str, str]:
     """The variables of a label, which is one `NAME=VALUE` or a JSON array of them. Raises ValueError."""
     try:
         entries = json.loads(label) if label.lstrip().startswith("[") else [label] if label else []
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         entries = [None]
     if not all(isinstance(entry, str) and "=" in entry for entry in entries):
         raise ValueError('environment must be NAME=VALUE, or a JSON array such as ["A=1", "B=2"]')

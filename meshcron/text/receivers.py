@@ -155,7 +155,7 @@ def certificates(text: str) -> str:
         raise InvalidRequest("ca", f"is longer than {CA_CHARS_MAX} characters", "give only the CA of this server")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=found)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise InvalidRequest(
             "ca", "is not a certificate in PEM format", "give the content of the CA's .pem file"
         ) from None

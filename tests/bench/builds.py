@@ -20,7 +20,7 @@ def check_out(commit: str, directory: Path) -> None:
         found = git(ROOT, "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}")
         git(ROOT, "clone", "--shared", "--no-checkout", ".", str(directory))
         git(directory, "checkout", found)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         raise Failed(f"git cannot check out {commit!r}. Try: git log --oneline") from None
 
 

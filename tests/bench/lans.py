@@ -87,7 +87,7 @@ class Lan(Cluster):
         return took
 
 
-def inside(namespace: str, make: Callable[[], Made]) -> Made:
+def inside[Made](namespace: str, make: Callable[[], Made]) -> Made:
     """Call `make` in a thread that enters the namespace. A socket stays in the namespace where it was created."""
     made: list[Made] = []
 

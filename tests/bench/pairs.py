@@ -74,7 +74,7 @@ class Builds:
         return Row(name, theirs, ours, f"{ratio:.3f}", spread, wanted, met, "" if limit is None else f"{limit:,.1f}")
 
 
-def in_turns(
+def in_turns[Result](
     measure: Callable[[int, int], Result], turns: int, warm_up: int = 1, sides: int = 2, cycle: int = 1
 ) -> list[Sequence[Result]]:
     """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go

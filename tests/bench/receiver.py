@@ -98,6 +98,6 @@ def trusting(certificate: Path) -> list[str]:
     try:
         copy.write_bytes(bundle.read_bytes() + b"\n" + certificate.read_bytes())
         subprocess.run([*prefix, "true"], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return []
     return prefix

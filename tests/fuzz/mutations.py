@@ -81,7 +81,7 @@ class Mutator:
         try:
             document = json.loads(data)
             places = list(_places(document))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             places = []
         if not places:
             return self._mutate_text(data)

@@ -200,7 +200,7 @@ class Client:
                 connection.request(method, path, None if body is None else json.dumps(body), all_headers)
                 response = connection.getresponse()
                 content = response.read()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return Response(NO_RESPONSE)
         return Response(
             response.status, json.loads(content), {name.lower(): value for name, value in response.getheaders()}

@@ -7,7 +7,6 @@ import asyncio
 import json
 import ssl
 import subprocess
-import sys
 from contextlib import suppress
 from email.message import EmailMessage
 
@@ -69,10 +68,6 @@ def system_trusts_the_ca(files, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", str(files / "ca.pem"))
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(files / "ca.pem"))
     monkeypatch.setenv("no_proxy", "*")
-    if sys.version_info < (3, 13):
-        monkeypatch.setattr(ssl.SSLContext, "__new__", ssl.SSLContext.__new__)  # restores it after the test
-        exec(STRICT_BY_DEFAULT, {})
-        monkeypatch.setenv("PYTHONPATH", str(files), prepend=":")
 
 
 def serving(files, name):

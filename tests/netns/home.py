@@ -59,7 +59,7 @@ echo 'snapshot 4f2a saved'
 Found = TypeVar("Found")
 
 
-def within(namespace: str, make: Callable[[], Found]) -> Found:
+def within[Found](namespace: str, make: Callable[[], Found]) -> Found:
     """Call a function in a network namespace. The sockets that it creates stay there."""
     with ThreadPoolExecutor(1, initializer=enter, initargs=(namespace,)) as inside:
         return inside.submit(make).result()

@@ -31,7 +31,7 @@ class Machine(Protocol):
 AnyMachine = TypeVar("AnyMachine", bound=Machine)
 
 
-def machine_at(address: str, source: Machine, machines: Iterable[AnyMachine]) -> AnyMachine | None:
+def machine_at[AnyMachine: Machine](address: str, source: Machine, machines: Iterable[AnyMachine]) -> AnyMachine | None:
     """Return the machine that `source` reaches at an address, or None if there is none."""
     for card in source.cards:
         wanted = Card(card.network, address)

@@ -33,7 +33,7 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
         return self._skipping.now
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, but the clock jumps to the next timer whenever all tasks wait.
 
     Do not use it for code that waits for a thread or a process: its timeouts would expire immediately.

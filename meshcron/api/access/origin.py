@@ -82,7 +82,7 @@ def _host_is_local_address(request: HTTPServerRequest) -> bool:
     try:
         host = ip_address(request.host_name.removeprefix("[").removesuffix("]"))
         return host == ip_address(connection.stream.socket.getsockname()[0])
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
 
 

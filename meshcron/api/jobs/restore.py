@@ -101,7 +101,7 @@ def _parts(body: bytes) -> tuple[bytes, JsonObject]:
     files: dict[str, list[HTTPFile]] = {}
     try:
         parse_multipart_form_data(body[2:].partition(b"\r\n")[0], body, texts, files)
-    except (HTTPInputError, ValueError):
+    except HTTPInputError, ValueError:
         raise InvalidRequest("body", "is not a complete multipart form", HOW) from None
     found = [file.body for file in files.get("file", ())] + texts.get("file", [])
     if len(found) != 1:

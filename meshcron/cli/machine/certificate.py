@@ -35,7 +35,7 @@ def certificate(screen: Screen, data_dir: Path | None) -> None:
         fingerprint = bytes.fromhex(read_certificate(directory / TLS_FILE).sha256).hex(":").upper()
     except PermissionError:
         raise Failure(f"cannot read {directory}; run this with sudo or as the agent's user", NOT_ALLOWED) from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         remedy = 'the agent creates it when it starts with "http" beyond loopback; if it has, run "meshcron doctor"'
         raise Failure(f"no certificate in {directory}; {remedy}", NOT_FOUND) from None
     screen.result({"certificate": text, "fingerprint": fingerprint})

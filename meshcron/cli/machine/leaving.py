@@ -56,7 +56,7 @@ def _waits_for(client: Client, name: str) -> str:
         return ""
     try:
         [own] = [member for member in client.get(url_path("members"), wait_for_leader=False) if member["Name"] == name]
-    except (ApiFailure, ValueError):
+    except ApiFailure, ValueError:
         return "the leader"
     if own["voter"] or own["leader"]:
         return "another machine to take over its vote"

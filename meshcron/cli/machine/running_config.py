@@ -63,11 +63,11 @@ def find(directory: Path) -> Running | Unknown | None:
         settings = {name: Setting(*fields) for name, fields in report["settings"].items() if name in KEYS}
         outcome = report["reloads"], report["error"], report.get("share", {})
         return Running(directory, record["pid"], Path(report["file"]), settings, *outcome)
-    except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
+    except FileNotFoundError, NotADirectoryError, ProcessLookupError:
         return None
     except OSError as error:
         return Unknown(f"{error.filename}: {error.strerror}")
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return Unknown(f"{file} is damaged")
 
 

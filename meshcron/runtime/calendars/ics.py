@@ -189,7 +189,7 @@ def _zone(calendar: Any) -> str:
     name = str(next(iter(_all(calendar, "X-WR-TIMEZONE")), "")).strip()
     try:
         return "" if name.upper() in UTC_NAMES else ZoneInfo(name).key
-    except (ValueError, LookupError, OSError):
+    except ValueError, LookupError, OSError:
         return ""
 
 

@@ -134,7 +134,7 @@ class Reporter:
                 if response and response.status == HTTPStatus.OK
                 else ()
             )
-        except (NoLeader, OutcomeUnknown, msgspec.MsgspecError):
+        except NoLeader, OutcomeUnknown, msgspec.MsgspecError:
             return ()
 
     def _from_heartbeat(self, node_id: str) -> Results:

@@ -72,7 +72,7 @@ class Connection:
                 return self._exchange(self._http, path, body, headers, seconds)
             except TimeoutError as error:
                 raise self._explain(error, seconds) from None
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 pass  # a restart or a load balancer may have closed the idle connection
         if self._interrupted:
             raise Unavailable(INTERRUPTED)
@@ -181,5 +181,5 @@ class Connection:
             with closing(HTTPConnection(self.address.host, self.address.port, timeout=seconds)) as http:
                 http.request("GET", "/version")
                 return http.getresponse().status == HTTPStatus.OK
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False

@@ -69,7 +69,7 @@ class Cipher:
             raise Damaged(self._prefix, name)
         try:
             return zlib.decompress(decrypt(self._data_key(key_name), name, value[ID_BYTES:]))
-        except (Locked, zlib.error):
+        except Locked, zlib.error:
             raise Damaged(self._prefix, name) from None
 
     def shared_with(self, other: Vault) -> bytes:
@@ -105,7 +105,7 @@ class Cipher:
                         "that cluster's current key (`meshcron key show --secret`), or use another prefix in ledger"
                     )
                 self._unwrapped[name] = self._vault.unwrapped(name, self._format.data_keys[name])
-            except (Locked, KeyError, ValueError):
+            except Locked, KeyError, ValueError:
                 raise Damaged(self._prefix, FORMAT) from None
         return self._unwrapped[name]
 
@@ -125,7 +125,7 @@ def _parse(prefix: str, stored: bytes) -> _Format:
                 f"layout {LAYOUT}; upgrade this agent"
             )
         return msgspec.json.decode(stored, type=_Format)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Damaged(prefix, FORMAT) from None
 
 

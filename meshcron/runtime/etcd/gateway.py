@@ -132,7 +132,7 @@ class Gateway:
         """etcd's clock at its last response, rounded down to a second; 0 if it is unknown."""
         try:
             return int(parsedate_to_datetime(self._date).timestamp()) * 1_000_000
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return 0
 
     @property
@@ -233,7 +233,7 @@ class Gateway:
             if response.status == HTTPStatus.OK and (envelope.header or envelope.result):
                 self._date = response.date
                 return msgspec.json.decode(envelope.result or response.body, type=kind, strict=False)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise self._not_etcd(connection, response) from None
         status = envelope.error if isinstance(envelope.error, _Status) else envelope
         if not status.code and not status.grpc_code:

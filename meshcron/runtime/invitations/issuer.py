@@ -91,7 +91,7 @@ class Issuer:
             self._sealed_key(request)
             if not request.name or agent_name("name", request.name) != request.name:
                 return "the machine's name is not valid"
-        except (ValueError, InvalidRequest):
+        except ValueError, InvalidRequest:
             return "the machine's name or key is not valid"
         if request.protocol < (protocol := self._agent.state.protocol):
             return f"the cluster speaks protocol {protocol}, this machine only {request.protocol}; upgrade meshcron"

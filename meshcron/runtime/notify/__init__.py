@@ -56,6 +56,6 @@ def retry_after_us(header: str, wall_us: int) -> int:
         else:
             date = parsedate_to_datetime(header)
             seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - wall_us / SECOND_US
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
     return round(max(0, min(seconds, RETRY_AFTER_SECONDS_MAX)) * SECOND_US)

@@ -134,7 +134,7 @@ def _redirected(url: SplitResult, response: _Response) -> SplitResult:
     try:
         text = urljoin(url.geturl(), response.headers["Location"])
         check_web_url(text)
-    except (InvalidRequest, ValueError):
+    except InvalidRequest, ValueError:
         raise Undelivered(f"{place(url)} redirects to something that is not a web server") from None
     target = kept_on_https(url, urlsplit(text), is_repeated=True)
     if target is None:

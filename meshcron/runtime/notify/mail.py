@@ -186,11 +186,11 @@ def header_address(name: str, address: str) -> Address:
     """An address for a header of a mail. Raises MessageError and ValueError."""
     try:
         return Address(name, addr_spec=address)
-    except (AttributeError, IndexError):  # Python's parser fails in this way on some, such as `ops@[10.0.0.1`
+    except AttributeError, IndexError:  # Python's parser fails in this way on some, such as `ops@[10.0.0.1`
         raise ValueError(f"{address!r} is malformed") from None
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread[T](work: Callable[[], T]) -> T:
     """Run blocking work in a daemon thread, so that a stopping agent does not wait for an unresponsive mail server."""
     done: Future[T] = Future()
 

@@ -51,5 +51,5 @@ async def _look_up(name: str) -> tuple[str, ...]:
     """Resolve a host name. Returns an empty tuple if the lookup fails."""
     try:
         return tuple(await resolve_all(name))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ()

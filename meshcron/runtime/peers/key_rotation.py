@@ -169,7 +169,7 @@ class KeyRotation:
         """
         try:
             response = await self._calls.ask(node_id, KEY, "", {}, body)
-        except (NoLeader, OutcomeUnknown):
+        except NoLeader, OutcomeUnknown:
             return None
         if response is not None and response.status == HTTPStatus.OK:
             with suppress(msgspec.MsgspecError):

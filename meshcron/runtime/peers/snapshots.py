@@ -218,7 +218,7 @@ class Snapshots:
         try:
             catalog = catalog_of([row for chunk in arriving.chunks for row in open_chunk(chunk)])
             index, term, crc = (int(part) for part in catalog.meta["applied"].split())
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             log.exception("a snapshot is malformed", sender=arriving.sender)
             return
         self._whole = arriving

@@ -37,7 +37,7 @@ def own_gates(data_dir: Path, hosts: Iterable[str]) -> list[HostPort]:
     try:
         port = int(json.loads((data_dir / AGENT_FILE).read_bytes())["gate_port"])
         local = interface_addresses(())
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return []
     return [(host, port) for host in (*hosts, "127.0.0.1") if host in local or is_loopback(host)]
 

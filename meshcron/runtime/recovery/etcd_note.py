@@ -17,7 +17,7 @@ def noted(data_dir: Path) -> EtcdUrl | None:
     """Read the saved setting. Returns None if the file is missing or corrupt. Raises OSError."""
     try:
         return etcd_url.ledger(ETCD_FILE, (data_dir / ETCD_FILE).read_text(encoding="utf-8").strip())
-    except (FileNotFoundError, InvalidRequest, UnicodeDecodeError):
+    except FileNotFoundError, InvalidRequest, UnicodeDecodeError:
         return None
 
 

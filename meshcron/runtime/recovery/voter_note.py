@@ -53,7 +53,7 @@ def noted(data_dir: Path) -> Others | None:
     """Read the saved voter addresses. Returns None if the file is missing or corrupt. Raises OSError."""
     try:
         return msgspec.json.decode((data_dir / OTHERS_FILE).read_bytes(), type=Others)
-    except (FileNotFoundError, msgspec.MsgspecError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.MsgspecError, UnicodeDecodeError:
         return None
 
 

@@ -189,7 +189,7 @@ def _lock_without_wait(command: Command) -> str:
         return ""
     try:
         found, rest = getopt.getopt(shlex.split(command.text[flock.end() :]), FLOCK_OPTIONS, FLOCK_LONG_OPTIONS)
-    except (ValueError, getopt.GetoptError):
+    except ValueError, getopt.GetoptError:
         return ""
     options = dict(found)
     timeouts = [options[name] for name in ("-w", "--wait", "--timeout") if name in options]

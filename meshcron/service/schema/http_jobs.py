@@ -106,7 +106,7 @@ def _headers(text: str) -> str:
         text = json.dumps([line.strip() for line in text.splitlines() if line.strip()], ensure_ascii=False)
     try:
         lines = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise InvalidRequest(HEADERS, "is not a JSON array", HEADERS_HINT) from None
     kept = []
     for number, line in enumerate(lines, 1):

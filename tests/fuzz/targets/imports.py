@@ -54,7 +54,7 @@ def check_crontab_request(data: bytes) -> bool:
 def check_dkron_job(data: bytes) -> bool:
     try:
         job = json.loads(text_of(data))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     if not isinstance(job, dict) or not isinstance(job.get("name"), str):  # the command refuses such a file
         return False
@@ -81,7 +81,7 @@ def check_dkron_command(data: bytes) -> bool:
 def check_ofelia_labels(data: bytes) -> bool:
     try:
         labels = msgspec.json.decode(data, type=dict[str, str])
-    except (UnicodeDecodeError, msgspec.MsgspecError):
+    except UnicodeDecodeError, msgspec.MsgspecError:
         return False
     has_valid_job = False
     for job in ofelia.labelled_jobs("db", labels):

@@ -57,7 +57,7 @@ def _check_mail(receiver: Receiver) -> None:
     try:
         message["From"] = mail.header_address("meshcron", receiver.sender or "meshcron@example.org")
         message["To"] = [mail.header_address(recipient.name, recipient.address) for recipient in recipients]
-    except (MessageError, ValueError):  # a delivery reports these as an invalid address
+    except MessageError, ValueError:  # a delivery reports these as an invalid address
         return
     message.as_bytes()
 

@@ -41,7 +41,7 @@ def reserved_ports() -> list[str]:
     return ["--http", f"{HERE}:{http}", "--gate-port", gate, "--mesh-port", mesh, "--pub-port", pub]
 
 
-def wait_for(condition: Callable[[], Found | None], what: str = "", seconds: float = READY_SECONDS) -> Found:
+def wait_for[Found](condition: Callable[[], Found | None], what: str = "", seconds: float = READY_SECONDS) -> Found:
     """Poll a condition and return its first true value. Fails after `seconds`."""
     began = time.monotonic()
     while not (found := condition()):

@@ -47,7 +47,7 @@ def add_until_refused(agent: RealAgent) -> list[str]:
         body = {"name": f"job_{number:04}", "schedule": "@manually", "command": f"echo {'x' * 2000}"}
         try:
             response = agent.client("POST", "/v1/jobs", body)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return acknowledged
         if response.status != 201:
             assert response.status == 503, response

@@ -176,7 +176,7 @@ class RealCluster:
         for agent in self.agents:
             try:
                 members = agent.members
-            except (OSError, AssertionError):
+            except OSError, AssertionError:
                 return False
             alive = {one["id"] for one in members if one["statusText"] == "alive"}
             leaders = [one["Name"] for one in members if one["leader"]]

@@ -63,7 +63,7 @@ def wait_for_jobs(agent: RealAgent, *names: str) -> None:
     def has_jobs() -> bool:
         try:
             return agent.jobs() == list(names)
-        except (OSError, AssertionError):  # it is starting over with a new identity
+        except OSError, AssertionError:  # it is starting over with a new identity
             return False
 
     wait_for(has_jobs, f"the jobs {names} on {agent.directory.name}", FORM_SECONDS)

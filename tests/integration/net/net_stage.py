@@ -35,7 +35,7 @@ async def until(condition: Callable[[], Any], seconds: float = DEADLINE_SECONDS)
 S = TypeVar("S", bound=Struct)
 
 
-def sample(kind: type[S], **given: Any) -> S:
+def sample[S: Struct](kind: type[S], **given: Any) -> S:
     """A struct with the given fields. All other required fields get empty values."""
     hints = get_type_hints(kind)
     needed = [field.name for field in fields(kind) if field.required and field.name not in given]

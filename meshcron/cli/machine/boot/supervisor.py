@@ -40,7 +40,7 @@ def supervise(state_file: str, log_file: str, command: list[str]) -> None:
     state = os.open(state_file, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         os.lockf(state, os.F_TLOCK, 0)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         return
     delay = RESTART_SECONDS
     while True:

@@ -89,5 +89,5 @@ class Docker:
         try:
             self._api.request("GET", path)
             return json.loads(self._api.getresponse().read())
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             raise OSError('no response from "docker system dial-stdio", which needs Docker 18.09') from None

@@ -64,7 +64,7 @@ def read(directory: str) -> Inside:
     empty = Inside(Path(directory).name)
     try:
         found = msgspec.json.decode(Path(directory, "container").read_bytes(), type=Inside)
-    except (FileNotFoundError, msgspec.DecodeError):  # the file is not synced, so a power loss can empty it
+    except FileNotFoundError, msgspec.DecodeError:  # the file is not synced, so a power loss can empty it
         return empty
     return found if found.execution_id == empty.execution_id else empty
 

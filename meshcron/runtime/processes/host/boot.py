@@ -57,7 +57,7 @@ def first_start(data_dir: Path, node_id: str, start: int, boot: str) -> int:
     file = data_dir / BOOT_FILE
     try:
         kept = msgspec.json.decode(file.read_bytes(), type=FirstStart)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         kept = None
     if kept and boot and (kept.boot, kept.node_id) == (boot, node_id) and kept.start <= start:
         return kept.start

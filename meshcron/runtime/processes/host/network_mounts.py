@@ -84,7 +84,7 @@ def _link(path: Path) -> str:
     """Return the target of a symbolic link, or "" for any other path."""
     try:
         return str(path.readlink())
-    except (OSError, ValueError):  # not a link, missing, or contains a NUL
+    except OSError, ValueError:  # not a link, missing, or contains a NUL
         return ""
 
 

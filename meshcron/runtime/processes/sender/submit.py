@@ -70,7 +70,7 @@ def _enqueue(senders: Senders, directory: str, status: int, fds: Sequence[int]) 
             os.write(status, f"{SENDER} {execution_id} {sender.pid} {start}\n".encode())
         try:
             sender.submit(directory, fds)
-        except (ConnectionError, BlockingIOError):
+        except ConnectionError, BlockingIOError:
             senders.retire()
         else:
             return Submission(sender.pid, start)

@@ -39,7 +39,9 @@ def listings(agent, *states):
         state, _, history_from = text.partition("@")
         return time(at, state, **({"history_from": history_from} if history_from else {}))
 
-    agent.will_respond("GET", TIMES, *(Reply(200, [*map(one, DAYS[-len(s.split()) :], s.split())]) for s in states))
+    agent.will_respond(
+        "GET", TIMES, *(Reply(200, [*map(one, DAYS[-len(s.split()) :], s.split(), strict=False)]) for s in states)
+    )
 
 
 def started(agent):
