@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from time import perf_counter
-from typing import TypeVar
 
 BUDGET_SECONDS = 0.001
 """How long one task may work before the event loop gets control. Starting a run takes several loop iterations."""
-
-Item = TypeVar("Item")
 
 
 async def paced[Item](items: Iterable[Item]) -> AsyncIterator[Item]:

@@ -62,7 +62,7 @@ def cron_ticks(schedule: str, zone: str, start: str) -> list[int]:
     if schedule == "@reboot":
         return []
     fields = KEYWORDS.get(schedule, schedule).split()
-    minute, hour, day, month, weekday = map(_values, fields, ("0-59", "0-23", "1-31", "1-12", "0-7"), strict=False)
+    minute, hour, day, month, weekday = map(_values, fields, ("0-59", "0-23", "1-31", "1-12", "0-7"), strict=True)
     days = all if "*" in (fields[2][0], fields[4][0]) else any
 
     def due(clock: datetime) -> bool:

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
-from typing import TypeVar
 
 import pytest
-
-Cluster = TypeVar("Cluster")
 
 
 class SharedCluster[Cluster](ExitStack):

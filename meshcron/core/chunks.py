@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +21,6 @@ One intent always fits: a user's extra environment has at most 16 KiB, twice tha
 bytes. There are at most about 2,600 members, because one Welcome message lists them all.
 """
 
-Item = TypeVar("Item")
 
 _encoder = msgspec.json.Encoder()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from meshcron.domain import results
 from meshcron.domain.reasons import NOT_NEEDED, ROLLOUT_FAILED
@@ -13,8 +13,6 @@ TIMED_OUT = 124
 """The exit code that coreutils' timeout(1) uses."""
 SIGNAL_BASE = 128
 """A process ended by signal n is code 128 + n, by shell convention."""
-
-Json = TypeVar("Json", bound=Mapping[str, Any])
 
 
 def attempt_of(execution: Mapping[str, Any]) -> results.Attempt:

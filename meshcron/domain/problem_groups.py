@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.results import FAILURES
-
-T = TypeVar("T")
 
 JOBS_MIN = 3
 """The size of the smallest group. Two failures are easier to read with their details."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 
 class Machine(Protocol):
@@ -13,9 +13,6 @@ class Machine(Protocol):
     def voter(self) -> bool: ...
     @property
     def can_vote(self) -> bool: ...
-
-
-M = TypeVar("M", bound=Machine)
 
 
 def possible_leaders[M: Machine](machines: Iterable[M], *, on_etcd: bool) -> list[M]:

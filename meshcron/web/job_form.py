@@ -82,7 +82,7 @@ def sections(form: FormFields, texts: Texts, existing: Mapping[str, Options]) ->
         ]
         is_hidden = not any(map(applies_to_monitors, fields))
         if not is_hidden:
-            inputs = list(map(_marked, inputs, fields, strict=False))
+            inputs = list(map(_marked, inputs, fields, strict=True))
         in_use = [field.label for field in fields if texts[field.key] != _UNSET[field.key]]
         has_error = form.any_wrong(*(field.key for field in fields))
         css_class = f"for-{VISIBLE_FOR[group]}" if group in VISIBLE_FOR else NOT_FOR_MONITOR if is_hidden else ""

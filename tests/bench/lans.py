@@ -13,7 +13,6 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from agents import Agent, Cluster, names, shared_flags
 from bench import Bench
@@ -25,8 +24,6 @@ from tests.netns.network import Network, between, enter
 ADDRESS = "10.77.0.{number}"
 TRIP_SECONDS = 30.0
 """An upper bound for a round trip, even with packet loss."""
-
-Made = TypeVar("Made")
 
 
 class NamespaceHandler(urllib.request.HTTPHandler):

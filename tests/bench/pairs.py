@@ -6,7 +6,6 @@ import statistics
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import TypeVar
 
 from agents import Cluster
 from bench import Bench
@@ -19,8 +18,6 @@ LONG_TURNS = 5
 
 Pair = Sequence[float]
 """One figure of the other commit, and the same figure of this checkout."""
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True)

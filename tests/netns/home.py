@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime, timedelta
 from http.cookies import SimpleCookie
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import urlencode, urljoin, urlsplit
 from zoneinfo import ZoneInfo
 
@@ -55,8 +55,6 @@ if [ -e full ]; then echo 'Fatal: unable to save snapshot: no space left on devi
 echo 'snapshot 4f2a saved'
 """
 """Works while the file `busy` exists. Then it needs the NAS within 15 s, and space on its disk."""
-
-Found = TypeVar("Found")
 
 
 def within[Found](namespace: str, make: Callable[[], Found]) -> Found:
@@ -204,7 +202,7 @@ class Home:
         time.sleep(CHECK_SECONDS)
         self.wait(lambda: not any(one["waiting"] for one in self.call("GET", "/v1/notify")), "all are notified")
 
-    def wait(self, condition: Callable[[], Found | None], what: str) -> Found:
+    def wait[Found](self, condition: Callable[[], Found | None], what: str) -> Found:
         """Wait in real time. Meanwhile, the NAS obeys its Wake-on-LAN packet and its `when_idle` command."""
 
         def check() -> Found | None:

@@ -6,7 +6,7 @@ An address is valid only on its network. Elsewhere it may lead to another machin
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -26,9 +26,6 @@ class Machine(Protocol):
 
     @property
     def cards(self) -> tuple[Card, ...]: ...
-
-
-AnyMachine = TypeVar("AnyMachine", bound=Machine)
 
 
 def machine_at[AnyMachine: Machine](address: str, source: Machine, machines: Iterable[AnyMachine]) -> AnyMachine | None:

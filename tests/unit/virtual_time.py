@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 ITERATION_SECONDS = 1e-6
 """The virtual duration of one loop iteration. Without it, a timer with a tiny delay could repeat forever."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from meshcron.api.base.changes import Changes
 from meshcron.cache import SharedResults
@@ -14,8 +14,6 @@ MAX_AGE_SECONDS = 1.0
 
 RESULTS_MAX = 32
 
-Value = TypeVar("Value")
-
 
 class SharedAnswers:
     """Caches the last result of each query. A result must not depend on the caller."""
@@ -25,7 +23,7 @@ class SharedAnswers:
         self._results: SharedResults[str, Any] = SharedResults(RESULTS_MAX, monotonic, lambda _: MAX_AGE_SECONDS)
         self._turnstile = Turnstile()
 
-    async def get(self, key: str, compute: Callable[[], Awaitable[Value]], *, refresh: bool) -> Value:
+    async def get[Value](self, key: str, compute: Callable[[], Awaitable[Value]], *, refresh: bool) -> Value:
         """The result of `compute`. Without `refresh` it may be up to a second old. It is never older than the last
         event that was sent, so a client that was notified of a change sees the change."""
         result: Value = await self._results.get(key, self._changes.turns, compute, refresh=refresh)

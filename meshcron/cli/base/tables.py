@@ -93,8 +93,8 @@ class Table(NamedTuple):
         """The lines of the header, then those of each row. A line is a sequence of padded cells."""
         alignments = [column.is_numeric for column in self.columns]
         for cells in zip(*([column.heading, *column.cells] for column in self.columns), strict=True):
-            lines = zip_longest(*map(wrap, cells, self.widths, strict=False), fillvalue="")
-            yield [list(map(pad, line, self.widths, alignments, strict=False)) for line in lines]
+            lines = zip_longest(*map(wrap, cells, self.widths, strict=True), fillvalue="")
+            yield [list(map(pad, line, self.widths, alignments, strict=True)) for line in lines]
 
 
 def unlimited(titles: Sequence[str], rows: Sequence[Sequence[Cell]]) -> Table:

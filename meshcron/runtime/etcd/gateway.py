@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec import Struct
@@ -56,8 +56,6 @@ _FINAL_CODES = frozenset({3, 5, 7, 8, 9, 11, 12, 16})
 """The gRPC status codes that a repetition would get again, such as INVALID_ARGUMENT and PERMISSION_DENIED."""
 
 _TOKEN_ERRORS = ("invalid auth token", "revision of auth store is old", "user name is empty")
-
-Result = TypeVar("Result")
 
 
 class LeaseNotFound(EtcdError):
@@ -148,7 +146,7 @@ class Gateway:
         )
         self._session.lease_warning = warning if granted_seconds > requested_seconds else ""
 
-    def call(
+    def call[Result](
         self, method: str, request: Mapping[str, object], kind: type[Result], seconds: float = CALL_SECONDS
     ) -> Result:
         """Send a request to the members in turn, until one serves it or `seconds` have passed. Raises EtcdError.
@@ -182,7 +180,7 @@ class Gateway:
             self._interrupted.wait(pause)
             pause = min(2 * pause, PAUSE_SECONDS[1])
 
-    def call_member(self, member: int, method: str, kind: type[Result]) -> Result:
+    def call_member[Result](self, member: int, method: str, kind: type[Result]) -> Result:
         """Send a request without arguments once, to the member at this position in the URL. Raises EtcdError."""
         seconds = SLOW_FACTOR * self.settings.attempt_seconds
         return self._authenticated(self._connections[member], method, b"{}", kind, seconds)
@@ -203,7 +201,7 @@ class Gateway:
         for connection in self._connections:
             connection.interrupt()
 
-    def _authenticated(
+    def _authenticated[Result](
         self, connection: Connection, method: str, body: bytes, kind: type[Result], seconds: float
     ) -> Result:
         """Send a request to one member, and log in first if there is no valid token."""
@@ -221,7 +219,7 @@ class Gateway:
         self._session.token, self._session.is_token_suspect = token, False
         return self._post(connection, method, body, kind, seconds, token)
 
-    def _post(
+    def _post[Result](
         self, connection: Connection, method: str, body: bytes, kind: type[Result], seconds: float, token: str
     ) -> Result:
         headers = {"Grpc-Metadata-Hasleader": "true"}  # a member without a quorum then fails at once

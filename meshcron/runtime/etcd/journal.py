@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -41,8 +40,6 @@ PAGE_BYTES = 512 * 1024
 """The approximate size of the entries that `read_page` returns. The core applies them within one event."""
 
 PAGE_ENTRIES_MAX = 1024
-
-Value = TypeVar("Value")
 
 
 class View(Struct, frozen=True):
@@ -169,7 +166,7 @@ class Journal:
         elif self._cipher is None or self._cipher.stored != stored[0].value:
             self._cipher = Cipher(self._vault, self.prefix, stored[0].value)
 
-    def _open(self, found: KeyValue, decode: Callable[..., Value], kind: type[Value]) -> Value:
+    def _open[Value](self, found: KeyValue, decode: Callable[..., Value], kind: type[Value]) -> Value:
         if self._cipher is None:
             raise foreign(self.prefix)
         name = self._keys.name_of(found)

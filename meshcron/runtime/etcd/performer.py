@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any, Literal, TypeVar, assert_never
+from typing import Any, Literal, assert_never
 
 from meshcron.core import effects
 from meshcron.core.effects import EtcdRequest, InstallSnapshot
@@ -32,7 +32,6 @@ from meshcron.vault import Vault
 REVOKE_SECONDS = 0.5
 """How long a stopping agent waits for the revocation of its lease, which lets another agent lead sooner."""
 
-Result = TypeVar("Result")
 
 _Response = tuple[Event | None, Iterable[Chunk] | None]
 """The event for the core, and the chunks of the snapshot that it announces, if any."""
@@ -46,7 +45,7 @@ class _Worker:
         self._queue: SimpleQueue[tuple[Callable[[Journal], Any], Future[Any]] | None] = SimpleQueue()
         threading.Thread(target=self._run, name=f"etcd {name}", daemon=True).start()
 
-    def submit(self, work: Callable[[Journal], Result]) -> Future[Result]:
+    def submit[Result](self, work: Callable[[Journal], Result]) -> Future[Result]:
         done: Future[Result] = Future()
         self._queue.put((work, done))
         return done

@@ -14,7 +14,7 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import format_datetime
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import structlog
 from msgspec import Struct
@@ -41,8 +41,6 @@ MAILNAME = Path("/etc/mailname")
 
 _QUALIFIED = re.compile(r"([a-z0-9-]+\.)+(?!(local|localdomain|arpa)$)[a-z][a-z0-9-]*", re.IGNORECASE)
 
-
-T = TypeVar("T")
 
 log = structlog.get_logger("meshcron")
 

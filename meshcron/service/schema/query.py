@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from operator import itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -16,7 +16,6 @@ from meshcron.service.schema.bodies import printable
 INDEX_MAX = 2**53
 """The largest integer parameter. Every JSON client can represent it exactly."""
 
-Item = TypeVar("Item")
 Row = dict[str, object]
 
 _MEMBER = re.compile(r"(\w+)\[(.+)\]")
@@ -35,7 +34,7 @@ class Paging(Struct, frozen=True):
         """The maximum number of items, or None for no limit."""
         return None if self.end is None else max(0, self.end - self.start)
 
-    def of(self, items: Sequence[Item]) -> Sequence[Item]:
+    def of[Item](self, items: Sequence[Item]) -> Sequence[Item]:
         """The requested page of a list that is already in ascending order."""
         return (items[::-1] if self.descending else items)[self.start : self.end]
 

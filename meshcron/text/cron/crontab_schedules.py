@@ -81,7 +81,7 @@ def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...],
     if dialect == "busybox":
         found = _busybox_fields(words)
     else:
-        found = list(map(_cronie_field if dialect == "cronie" else _debian_field, words, FIELDS, strict=False))
+        found = list(map(_cronie_field if dialect == "cronie" else _debian_field, words, FIELDS, strict=True))
     minute, hour, day, month, weekday = (field.text for field in found)
     if "*" not in minute + hour:  # cron treats this as a fixed time at DST changes; meshcron does so only without steps
         minute, hour = map(_without_steps, found[:2])
@@ -162,7 +162,7 @@ def _busybox_fields(words: list[str]) -> list[CrontabField]:
     A day field that selects all values is a wildcard, however it is written. If neither day field is a wildcard, a
     match of either is enough.
     """
-    minute, hour, day, month, weekday = map(_busybox_field, words, FIELDS, strict=False)
+    minute, hour, day, month, weekday = map(_busybox_field, words, FIELDS, strict=True)
     every_day, every_weekday = len(day.values) == len(range(32)), len(weekday.values) == FIELDS[-1].size
     if every_day:
         day = day if day.text.startswith("*") else day._replace(text="*")
@@ -257,7 +257,7 @@ def clock_change_differs(schedule: str, zone: str, year: int, dialect: Dialect =
     if not skipped:
         return ""
     picked = re.sub(r"H(?:\((\d+)-\d+\))?", lambda random: random[1] or "0", schedule)
-    minute, hour = map(_debian_field, picked.split()[:2], FIELDS, strict=False)
+    minute, hour = map(_debian_field, picked.split()[:2], FIELDS[:2], strict=True)
     due = {60 * due_hour + due_minute for due_hour in hour.values for due_minute in minute.values}
     starred = "*" in minute.text + hour.text
     follows_clock = re.search(r"\*(?!/60)", minute.text) or re.search(r"\*(?!/24)", hour.text)  # in meshcron

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from tests import internal_errors
@@ -31,8 +31,6 @@ LOOPBACK = (
 
 PAGE = 5000
 """The number of records to request in one response."""
-
-Found = TypeVar("Found")
 
 
 def reserved_ports() -> list[str]:

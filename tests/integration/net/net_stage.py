@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar, get_origin, get_type_hints
+from typing import Any, get_origin, get_type_hints
 
 import zmq
 from msgspec import Struct
@@ -30,9 +30,6 @@ async def until(condition: Callable[[], Any], seconds: float = DEADLINE_SECONDS)
         assert time.monotonic() < began + seconds, "waited in vain"
         await asyncio.sleep(0.001)
     return time.monotonic() - began
-
-
-S = TypeVar("S", bound=Struct)
 
 
 def sample[S: Struct](kind: type[S], **given: Any) -> S:

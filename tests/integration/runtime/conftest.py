@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -15,8 +15,6 @@ from meshcron.domain.model import Ending, Launch, Limits
 from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
-
-E = TypeVar("E", ProcessStarted, ProcessEnded, ProcessLost, ProcessNotStarted)
 
 DEADLINE_SECONDS = 20.0
 OWN_USER_ONLY = RunAsPolicy()
@@ -63,7 +61,9 @@ class Stage:
             while not condition():  # noqa: ASYNC110 - other processes set no asyncio.Event
                 await asyncio.sleep(0.005)
 
-    async def event(self, kind: type[E], execution_id: str = "a") -> E:
+    async def event[E: (ProcessStarted, ProcessEnded, ProcessLost, ProcessNotStarted)](
+        self, kind: type[E], execution_id: str = "a"
+    ) -> E:
         """Wait for the first event of this type for the execution, and return it."""
 
         def found() -> list[E]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -25,8 +25,6 @@ from meshcron.formats.messages import Heartbeat, Profile
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import LogPosition, LogRow
 from meshcron.runtime.peers.snapshots import catalog_of
-
-T = TypeVar("T")
 
 WALL_US = 1_800_000_000 * SECOND_US
 LEASE = 7
@@ -133,13 +131,13 @@ class Node:
         self.now_us += for_us
         self.do(self.ledger.on_timer)
 
-    def taken(self, kind: type[T]) -> list[T]:
+    def taken[T](self, kind: type[T]) -> list[T]:
         """Remove and return the effects of one kind."""
         found = [one for one in self.effects if isinstance(one, kind)]
         self.effects = [one for one in self.effects if not isinstance(one, kind)]
         return found
 
-    def one(self, kind: type[T]) -> T:
+    def one[T](self, kind: type[T]) -> T:
         (found,) = self.taken(kind)
         return found
 
