@@ -16,7 +16,7 @@ PYTHON = """#!/bin/sh
 echo "$*" >>"$SAID"
 case $* in
     *"version_info < "*) ;;
-    *version_info*) echo 3.11 ;;
+    *version_info*) echo 3.15 ;;
     "-m venv "*) mkdir -p "$3/bin"; cp "$0" "$3/bin/python"; cp "$0" "$3/bin/pip" ;;
     *install*) echo "Collecting click>=8.5.1 (from meshcron==0.1.0)"; echo "  Downloading click"
         if [ -n "$PIP_ERRORS" ]; then echo "$PIP_ERRORS" >&2; exit 1; fi ;;
@@ -115,10 +115,10 @@ def test_the_manual_names_the_same_compiler_packages_as_the_advice(machine: Mach
 
 
 def test_an_environment_with_an_old_python_is_named_before_pip_runs(machine: Machine) -> None:
-    """The user has run `python3 -m venv .venv` with Python 3.10."""
+    """The user has run `python3 -m venv .venv` with Python 3.14."""
     assert machine("empty").returncode == 0
-    as_3_10 = "import sys; sys.version_info = (3, 10, 12); exec(sys.argv[1])"
-    (machine.venv / "bin/python").write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-c", as_3_10])} "$2"\n')
+    as_3_14 = "import sys; sys.version_info = (3, 14, 8); exec(sys.argv[1])"
+    (machine.venv / "bin/python").write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-c", as_3_14])} "$2"\n')
     failed = machine("product")
-    cause = f"meshcron needs Python 3.11 or newer, but {machine.venv} has an older one."
+    cause = f"The Python of {machine.venv} is too old for meshcron."
     assert (failed.returncode, failed.stderr) == (1, f"{cause} Delete that directory, and try again.\n")
