@@ -14,7 +14,7 @@ from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
 from meshcron.net.keys import find_key
 from meshcron.runtime.logs import configure_logs
-from meshcron.runtime.recovery import commands
+from meshcron.runtime.recovery import choice, commands
 
 if TYPE_CHECKING:
     from meshcron.runtime.recovery.restore import Restore
@@ -27,6 +27,8 @@ def recover(config: Config, to: LedgerKind | None = None, *, without_etcd: bool 
     """
     configure_logs(config.log_level, config.log_format)
     if config.ledger is None and not without_etcd:
+        if choice.is_offered(Path(config.data_dir)):
+            return choice.choose(Path(config.data_dir), "recover")
         interfaces = None if config.no_mdns else config.mdns_interface
         return commands.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
     from meshcron.runtime.recovery.on_etcd import EtcdRecovery  # noqa: PLC0415 - most agents never need it
@@ -40,6 +42,11 @@ def recover(config: Config, to: LedgerKind | None = None, *, without_etcd: bool 
     with nullcontext() if without_etcd else etcd_wiring.open_prefix(config, found.key) as prefix:
         open_other = partial(etcd_wiring.open_prefix, config, found.key)
         return EtcdRecovery(config, found.key, prefix, to or "etcd", open_other).run()
+
+
+def rejoin(config: Config) -> str:
+    """Let a replica give up the data that a rolled-back voter has lost. Returns a report; raises StartRefused."""
+    return choice.choose(Path(config.data_dir), "rejoin")
 
 
 def salvage(config: Config) -> str:

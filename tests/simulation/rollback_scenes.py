@@ -7,6 +7,8 @@ from collections import Counter
 
 from msgspec.structs import replace
 
+from meshcron.core.events import DataChosen
+from meshcron.core.members import successor
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import ROLLED_BACK
 from tests.simulation.log_checks import LogChecks
@@ -58,7 +60,8 @@ class Home:
             self.world.run_for(3)
 
     def roll_back(self, *, is_followed=True):
-        """Return to the snapshot, which includes the number of the agent's starts.
+        """Return to the snapshot, which includes the number of the agent's starts. It names no successor, and a user
+        runs `recover --rejoin` on each replica that keeps newer data. rollback_seeds.py has the other outcomes.
 
         The logs now contradict each other, so the simulator ignores those that are going to be given up: the voter's,
         or, if it `is_followed`, all others.
@@ -82,7 +85,15 @@ class Home:
         world.log_checks.check_samples = lambda: None
         world.voter_rolled_back = self.voter is world.hosts[0]
         disk, self.voter.starts_taken = self._snapshot
+        disk.tables["meta"].pop(successor.KEY, None)
         self.voter.roll_back(disk)
+        self._rejoin_keepers()
+
+    def _rejoin_keepers(self):
+        for host in self.world.hosts:
+            if host.is_up and host.agent.keeps_newer_data:
+                host.give(DataChosen("rejoin"))
+        self.world.later(SECOND_US // 10, self._rejoin_keepers)
 
     def repeated(self):
         """The starts of a scheduled time that a machine has run before."""
@@ -96,6 +107,6 @@ class Home:
         return self.ticks_on(host)[-1] == self.world.true_wall_us // SECOND_US // 60 * 60
 
     def alerts(self):
-        """The text of each notification about a rollback."""
+        """The text of each notification of the voter about a rollback."""
         notices = (notice for message in self.world.notified for notice in message.notices)
-        return [notice.reason for notice in notices if notice.status == ROLLED_BACK]
+        return [notice.reason for notice in notices if notice.status == ROLLED_BACK and "--rejoin" not in notice.reason]

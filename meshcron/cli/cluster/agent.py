@@ -108,8 +108,11 @@ def _without_restart(errors: type[MeshcronError]) -> Iterator[None]:
     "--to", type=click.Choice(["embedded", "etcd"]), help="The ledger to continue on. [default: as configured]"
 )
 @click.option("--without-etcd", is_flag=True, help="With --to embedded: etcd is permanently lost, do not contact it.")
+@click.option("--rejoin", is_flag=True, help="After a rollback of the only voter: continue with its older data.")
 @with_screen
-def recover(screen: Screen, /, salvage: bool, to: LedgerKind | None, without_etcd: bool, **flags: Any) -> None:
+def recover(
+    screen: Screen, /, salvage: bool, to: LedgerKind | None, without_etcd: bool, rejoin: bool, **flags: Any
+) -> None:
     """Recover a cluster, or move it to or from etcd.
 
     Stop this machine's agent first. Without --salvage, this machine becomes the only voter. Use this if most voters are
@@ -117,20 +120,27 @@ def recover(screen: Screen, /, salvage: bool, to: LedgerKind | None, without_etc
     machines, and refuses if they can elect a leader or have newer data. Nothing is deleted: damaged files are
     quarantined, and runs with an unknown result are recorded as lost.
 
+    After a rollback of the only voter, run this on the machine that has kept the newer data. Its agent may be running.
+    The cluster then continues with that data.
+
     With the `ledger` setting, the cluster continues on etcd from this machine's data, or from etcd's if the data
     directory is empty. Use this to move to etcd, and after etcd was restored. --to embedded moves the cluster back.
     """
     settings = load(flags)
     if salvage and (to or without_etcd):
         raise Failure("--salvage only repairs the database; run it alone, and then the command with --to", USAGE)
+    if rejoin and (salvage or to or without_etcd):
+        raise Failure("--rejoin takes no other action; run it alone", USAGE)
     if without_etcd and to != "embedded":
         raise Failure("--without-etcd needs --to embedded; to continue on a new etcd, name it in --ledger", USAGE)
     if to == "etcd" and settings.ledger is None:
         raise Failure('--to etcd needs the setting "ledger"; add it to the configuration of all replicas', USAGE)
-    from meshcron.daemon.offline import recover as recover_cluster  # noqa: PLC0415 - as in `up`
-    from meshcron.daemon.offline import salvage as salvage_files  # noqa: PLC0415 - as in `up`
+    from meshcron.daemon import offline  # noqa: PLC0415 - as in `up`
 
-    report = salvage_files(settings) if salvage else recover_cluster(settings, to, without_etcd=without_etcd)
+    if salvage or rejoin:
+        report = offline.salvage(settings) if salvage else offline.rejoin(settings)
+    else:
+        report = offline.recover(settings, to, without_etcd=without_etcd)
     screen.result({"report": report.splitlines()}, lambda: click.echo(report))
 
 

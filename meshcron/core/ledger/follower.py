@@ -7,8 +7,14 @@ from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.formats.ledger_messages import Append, Appended, Forgotten
+from meshcron.formats.entries import chain
+from meshcron.formats.ledger_messages import Append, Appended, Forgotten, LogHead
 from meshcron.formats.rows import LogRow
+
+
+def _continues(raft: RaftState, head: LogHead, body: bytes) -> bool:
+    """Whether an entry follows this log's previous one. That of a voter that was rolled back may replace nothing."""
+    return head.crc == chain(raft.log.crc_at(head.index - 1) or 0, head.index, head.term, body)
 
 
 class Follower:
@@ -79,7 +85,7 @@ class Follower:
                 continue
             if raft.log.term_at(head.index) == head.term:
                 continue
-            if head.index <= raft.log.last_index:
+            if head.index <= raft.log.last_index and _continues(raft, head, body):
                 raft.truncate(head.index)
             if not raft.take(LogRow(head.index, head.term, head.crc, body), turn):
                 turn.at_once(Alarm("log_chain", f"entry {head.index} from the leader does not match this agent's log"))
