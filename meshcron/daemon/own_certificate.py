@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import re
 import ssl
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
@@ -37,6 +38,10 @@ RENEW_US = 60 * DAY_US
 RETRY_US = 60 * SECOND_US
 """After a failure, such as a full disk, connections do not cause another attempt for this long."""
 
+ADDRESSES_KEPT = 16
+"""How many of the addresses that clients have used stay in a new certificate. `local_addresses` omits some, such as
+link-local ones, and clients of two of those would otherwise replace the certificate in turn."""
+
 DNS_NAME, IP_ADDRESS = 0x82, 0x87
 """The DER tags of a GeneralName."""
 
@@ -53,6 +58,7 @@ class OwnCertificate:
     ) -> None:
         self._data_dir = data_dir
         self._hosts = frozenset(hosts)
+        self._used: deque[str] = deque(maxlen=ADDRESSES_KEPT)
         self._served = served
         self._wall_clock_us = wall_clock_us
         self._loaded: tuple[ssl.SSLContext, Certificate] | None = None
@@ -128,7 +134,7 @@ class OwnCertificate:
 
         start_us = self._wall_clock_us() - BACKDATE_US
         validity = (start_us // SECOND_US, (start_us + LIFETIME_US) // SECOND_US)
-        names = self._names(address) | _general_names(local_addresses())
+        names = self._names(address) | _general_names({*local_addresses(), *self._used})
         try:
             key = file.read_text().partition(ssl.PEM_HEADER)[0]
             certificate = x509.server_certificate(ca_key, key, names, validity)
@@ -136,6 +142,8 @@ class OwnCertificate:
             key = x509.new_key()
             certificate = x509.server_certificate(ca_key, key, names, validity)
         write_private(file, key + certificate)
+        if not is_loopback(address):
+            self._used.append(address)
 
 
 def _general_names(hosts: Iterable[str]) -> set[bytes]:

@@ -79,7 +79,7 @@ def test_systemd_restarts_a_failed_agent_unless_config_or_port_is_at_fault(machi
     failed = machine.attempt("meshcron install")
     assert (failed.returncode, "did not start: the data directory cannot be used" in failed.stderr) == (1, True)
 
-    machine.run("""echo 'http = "0.0.0.0:8080"' >/etc/meshcron/meshcron.toml && meshcron install""")
+    machine.run("cat >/etc/meshcron/meshcron.toml && meshcron install", stdin='http = "0.0.0.0:8080"\ntrust_lan = true')
     warnings = machine.run("journalctl --sync; journalctl -o json -p warning..warning _SYSTEMD_UNIT=meshcron.service")
     assert any("not encrypted" in json.loads(line)["MESSAGE"] for line in warnings.splitlines())
 

@@ -31,7 +31,7 @@ def browser_on(machine, directory):
 
 
 def visit(browser, url):
-    """Open `url` in a new browser context that accepts the self-signed certificate."""
+    """Open `url` in a new browser context that accepts the agent's own certificate."""
     page = browser.new_context(ignore_https_errors=True).new_page()
     page.goto(url)
     return page
@@ -63,7 +63,7 @@ def test_remembered_device_stays_signed_in_across_a_restart_until_revoked(machin
     served = phone.run(f"openssl s_client -connect {host.address}:8443 | openssl x509 -noout -fingerprint -sha256")
     assert served.strip().partition("=")[2] in shared.stderr.splitlines()
     assert phone.attempt(f"curl -s http://{host.address}:8080/health").returncode == 7
-    phone.run(f"openssl s_client -connect {host.address}:8443 | openssl x509 >trusted.pem")
+    phone.run("cat >trusted.pem", stdin=host.run("meshcron certificate"))
     phone.run(f"curl -sSf --cacert trusted.pem '{link}'")
     by_name = f"curl -sk -o /dev/null -w '%{{http_code}}' {base}/ui/login -H Host:"
     assert [phone.run(by_name + name) for name in ("m1.local:8443", "other.example:8443")] == ["200", "403"]

@@ -49,8 +49,8 @@ class Proxies:
 
     def user(self, headers: HTTPHeaders, remote_ip: str) -> ProxyUser | None:
         """The user that a trusted proxy names, or None. Raises Forbidden if the user has no role, or if a header is
-        sent twice: the caller may have forged one of the two."""
-        if not self.sent(remote_ip):
+        sent twice: the caller may have forged one of the two. Without any roles, a proxy signs nobody in."""
+        if not (self._settings.roles and self.sent(remote_ip)):
             return None
         name = _only(headers, self._settings.user_header)
         if not name:

@@ -156,6 +156,12 @@ def test_the_local_agent_is_reached_without_a_proxy(agent, dead_proxy, variable,
     assert json.loads(done.stdout)["name"] == "deploy"
 
 
+def test_plain_http_to_a_tunnel_does_not_give_the_token_to_a_proxy(agent, dead_proxy):
+    tunnel = {"MESHCRON_DATA_DIR": "/nonexistent", "MESHCRON_URL": agent.url, "MESHCRON_TOKEN": agent.token}
+    done = run("job-show", "deploy", **tunnel, http_proxy=dead_proxy)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_another_address_is_reached_through_the_proxy(remote, dead_proxy):
     done = run("job-list", **remote, https_proxy=dead_proxy)
     assert done.returncode == 7

@@ -72,6 +72,11 @@ def test_trust_and_key_outlast_new_names_and_addresses(agent: Agent) -> None:
     assert (agent.ca, agent.certificate.key_pin) == (ca, first.key_pin)
 
 
+def test_clients_of_two_addresses_do_not_replace_the_certificate_in_turn(agent: Agent) -> None:
+    served = [agent.handshake(agent.ca, address, address) for address in ("fe80::1", "fe80::2") * 2]
+    assert served[0] != served[1] == served[2] == served[3]
+
+
 @pytest.mark.parametrize("days", [-800, -56 * 365, 3, 40 * 365])
 def test_a_certificate_that_is_old_or_from_a_wrong_clock_is_renewed_without_a_reload(tmp_path: Path, days: int) -> None:
     agent = Agent(tmp_path)

@@ -37,6 +37,11 @@ def test_user_header_from_an_untrusted_address_is_ignored(address: str) -> None:
     assert authenticator(FakeCluster()).from_proxy(HTTPHeaders(ANNA), address) is None
 
 
+def test_a_proxy_without_roles_leaves_the_sign_in_to_the_agent() -> None:
+    only_plain_http = ProxySettings(PROXY.networks, PROXY.user_header, PROXY.groups_header, {})
+    assert authenticator(FakeCluster(), only_plain_http).from_proxy(HTTPHeaders(ANNA), "10.0.0.5") is None
+
+
 def test_user_header_is_ignored_without_a_proxy_or_without_authentication() -> None:
     assert authenticator(FakeCluster(), ProxySettings()).from_proxy(HTTPHeaders(ANNA), "10.0.0.5") is None
     assert authenticator(FakeCluster(), auth_on=False).from_proxy(HTTPHeaders(ANNA), "10.0.0.5") is None
