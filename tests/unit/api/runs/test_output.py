@@ -88,6 +88,29 @@ def test_stored_tail_is_returned_when_the_full_output_is_gone(admin: Client, clu
     assert admin("GET", path(execution)).body == b"the end\n"
 
 
+@pytest.mark.parametrize(
+    ("file", "offset", "size", "tail", "body"),
+    [
+        (b"", 0, 5000, "end\n", b"\n[meshcron: 4996 bytes not kept]\nend\n"),
+        (b"", 1000, 5000, "end\n", b"\n[meshcron: 3996 bytes not kept]\nend\n"),
+        (b"", 4998, 5000, "end\n", b"d\n"),
+        (b"", 5000, 5000, "end\n", b""),
+        (b"begin", 0, 5000, "end\n", b"begin\n[meshcron: 4991 bytes not kept]\nend\n"),
+        (b"e", 0, 4, "end\n", b"end\n"),
+        (b"", 0, 2, "\ufffd\n", "\ufffd\n".encode()),
+        (b"", 0, 3000, "\ufffd" * 1365, b"\n[meshcron: 1635 bytes not kept]\n" + "\ufffd".encode() * 1365),
+    ],
+    ids=["gone", "gone midway", "in the tail", "at the end", "cut off", "short", "short binary", "long binary"],
+)
+def test_a_line_names_the_bytes_that_neither_the_file_nor_the_record_has(
+    admin: Client, cluster: FakeCluster, file: bytes, offset: int, size: int, tail: str, body: bytes
+) -> None:
+    cluster.add_job("a")
+    execution = cluster.add_execution("a", output_tail=tail, output_bytes=size)
+    cluster.outputs[execution.id] = file
+    assert admin("GET", path(execution, f"?offset={offset}")).body == body
+
+
 def stream(admin: Client, target: str, headers: dict[str, str] | None = None) -> http.client.HTTPResponse:
     """Send a GET request and return the response without reading its body."""
     connection = http.client.HTTPConnection("127.0.0.1", admin.port, timeout=20)
