@@ -1,8 +1,9 @@
 """Runs a command as a visitor would: `as_visitor.py USER DIRECTORY COMMAND...`, called by root.
 
-The PATH has only the programs of a minimal Debian, its Python and git. Of root's environment, the command gets the
-settings that pip needs to reach its index, and those of the tests. DIRECTORY receives the links to the programs, and
-copies of the files that these settings name, because the originals may be readable only by root.
+The PATH has only the programs of a minimal Debian, its Python, git, and the Python that runs this script. Of root's
+environment, the command gets the settings that pip needs to reach its index, and those of the tests. DIRECTORY receives
+the links to the programs, and copies of the files that these settings name, because the originals may be readable only
+by root.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import sys
 from pathlib import Path
 
 INSTALLED = {"git", "openssl", "python3", "python3-minimal"}
-"""The packages that a visitor has besides those of the priority `required`. python3-venv depends on openssl."""
+"""The packages that a visitor has besides those of the priority `required`."""
 
 PIP_KEYS = "index-url extra-index-url no-index find-links trusted-host cert client-cert proxy default-timeout".split()
 
@@ -41,12 +42,12 @@ def link_programs(directory: Path) -> None:
     directory.mkdir()
     for name, program in {file.name: file for file in files if str(file.parent) in {"/bin", "/usr/bin"}}.items():
         (directory / name).symlink_to(program)
+    (directory / "python{}.{}".format(*sys.version_info)).symlink_to(sys.executable)
 
 
 def pip_variables() -> dict[str, str]:
     """Root's settings of pip, from its files and its environment, as variables."""
-    wheel = max(Path("/usr/share/python-wheels").glob("pip-*.whl"))  # python3-venv has no other pip
-    settings = dict(line.split("=", 1) for line in lines_of(sys.executable, wheel / "pip", "config", "list"))
+    settings = dict(line.split("=", 1) for line in lines_of(sys.executable, "-m", "pip", "config", "list"))
     return {
         f"PIP_{key.upper().replace('-', '_')}": ast.literal_eval(settings[f"{section}.{key}"])
         for section in ("global", "install", ":env:")  # each overrides the previous one

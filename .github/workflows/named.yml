@@ -28,6 +28,7 @@ jobs:
           init-shell: none
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/packages --named
+      - run: python=$(.ci/python) && ln -s "$python" /usr/local/bin/python3.15
       - run: scripts/test-named
         env:
           # N agents need N * N ARP entries. Linux allows 1,024 by default, and a container cannot raise that limit.

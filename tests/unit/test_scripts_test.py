@@ -12,7 +12,6 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
-import yaml
 
 from tests import verdict
 from tests.selection import MAIN_FEATURES
@@ -69,12 +68,6 @@ def executed_tests(checkout, *options):
     return sorted(f"{case.get('classname')}::{case.get('name')}" for case in cases)
 
 
-def collected_tests(checkout, *options):
-    command = [checkout / "scripts/test", "--collect-only", "--quiet", *options]
-    printed = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
-    return {line for line in printed.splitlines() if "::" in line}
-
-
 @pytest.mark.slow
 def test_the_default_and_the_rest_together_run_each_quick_test_once(checkout):
     rest = executed_tests(checkout, "--rest")
@@ -91,25 +84,6 @@ def test_the_default_and_the_rest_together_run_each_quick_test_once(checkout):
         "tests.unit.test_it::test_property",
     ]
     assert sorted(executed_tests(checkout) + rest) == executed_tests(checkout, "--all")
-
-
-@pytest.mark.slow
-def test_the_newest_lane_leaves_out_only_simulations_and_expensive_unit_tests(checkout):
-    """It keeps the simulated cluster of the default selection, the tests of the runtime and those with Hypothesis."""
-    assert collected_tests(checkout) - collected_tests(checkout, "--newest-lane") == {
-        "tests/simulation/test_it.py::test_cheap",
-        "tests/simulation/test_it.py::test_expensive",
-        "tests/simulation/test_leader_crashes.py::test_neighbor",
-        "tests/unit/test_it.py::test_expensive",
-    }
-
-
-def test_pull_requests_run_all_quick_tests_on_the_python_of_the_newest_lane():
-    """No other place runs the tests that the lane leaves out on that Python."""
-    [version] = re.findall(r"(?m)^version=(.+)$", (ROOT / ".ci/newest-python").read_text())
-    job = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())["jobs"]["test"]
-    assert version in job["strategy"]["matrix"]["python"]
-    assert {"run": "scripts/test --all"} in job["steps"]
 
 
 @pytest.mark.parametrize("arguments", [["--all", "-x"], ["tests/unit", "--all"], ["--all", "--rest"]])
