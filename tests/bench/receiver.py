@@ -87,10 +87,9 @@ def trusting(certificate: Path) -> list[str]:
 
     The command gets its own mount namespace, in which a copy covers the bundle. No other process sees the copy.
     """
-    paths = ssl.get_default_verify_paths()
-    bundle, copy = Path(paths.openssl_cafile).resolve(), certificate.with_name("bundle.pem")
+    bundle, copy = Path("/etc/ssl/certs/ca-certificates.crt").resolve(), certificate.with_name("bundle.pem")
     prefix = [
-        *("env", "-u", paths.openssl_cafile_env, "-u", paths.openssl_capath_env),
+        *("env", "-u", "SSL_CERT_FILE", "-u", "SSL_CERT_DIR"),
         *("unshare", "--mount", "--propagation", "private"),
         *(("--map-current-user", "--keep-caps") if os.geteuid() else ()),
         *("sh", "-c", BIND, "sh", str(copy), str(bundle)),

@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import icalendar
 import recurring_ical_events
 
 from meshcron.core.schedule.calendars import Days
 from meshcron.errors import InvalidRequest
+from meshcron.zones import ZoneInfo
 
 LAST_YEAR = 2060
 """Recurring events are expanded up to this year."""

@@ -11,7 +11,8 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import pairwise
 from typing import Literal, NamedTuple
-from zoneinfo import ZoneInfo
+
+from meshcron.zones import ZoneInfo
 
 Dialect = Literal["debian", "cronie", "busybox"]
 """The cron implementation whose rules apply to a crontab."""

@@ -14,6 +14,7 @@ from contextlib import suppress
 
 from meshcron.runtime.processes.http_request import request_of
 from meshcron.runtime.processes.sender.request import FDS_WITH_BARRIER, FDS_WITHOUT_BARRIER, Request, Shared
+from meshcron.tls import system_cas
 
 MARK_CHECK_SECONDS = 0.1
 """How often the stop marks are checked for requests whose agent has exited."""
@@ -145,9 +146,8 @@ def loaded_files() -> list[str]:
             fields = os.fsdecode(line).rstrip("\n").split(maxsplit=5)
             if "x" in fields[1] and fields[-1].startswith("/"):
                 files.add(fields[-1])
-    defaults = ssl.get_default_verify_paths()
-    ca_file = defaults.cafile or defaults.openssl_cafile
-    return [*files, ca_file, defaults.openssl_capath, f"{ca_file.rpartition('/')[0]}/openssl.cnf"]
+    settings = ssl.get_default_verify_paths().openssl_cafile.rpartition("/")[0] + "/openssl.cnf"
+    return [*files, *system_cas(), settings]
 
 
 def capacity() -> int:
