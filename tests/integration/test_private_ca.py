@@ -1,6 +1,6 @@
 """Every TLS client accepts a CA from plain `openssl req -x509`, which has no key usage extension.
 
-Python 3.13 rejects such a CA by default. On older versions, the tests enable that default.
+Python rejects such a CA by default.
 """
 
 import asyncio
@@ -31,19 +31,6 @@ from meshcron.runtime.processes.launch import HTTP_REQUEST
 from meshcron.text.etcd_url import ledger
 from tests.integration.notify.loopback import Hook, Mailbox
 
-STRICT_BY_DEFAULT = """
-import ssl
-
-create = ssl.SSLContext.__new__
-
-def strict(*args, **kwargs):
-    context = create(*args, **kwargs)
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
-    return context
-
-ssl.SSLContext.__new__ = strict
-"""
-
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory):
@@ -59,7 +46,6 @@ def files(tmp_path_factory):
     }.items():
         command = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem"
         subprocess.run(f"{command} {options}".split(), cwd=directory, check=True, capture_output=True)
-    (directory / "sitecustomize.py").write_text(STRICT_BY_DEFAULT)
     return directory
 
 

@@ -6,7 +6,6 @@ are nft rules on that bridge. They drop packets from one port to another, so a s
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shutil
 import socket
@@ -19,15 +18,12 @@ from typing import Literal
 
 PREFIX = "mesh-test"
 
-CLONE_NEWNET = 0x40000000
-"""A flag of setns(2). Python defines it from 3.12 on."""
 
 NAMESPACES = Path("/run/netns")
 
 CABLE = "br0"
 """The bridge that machines are plugged into by default."""
 
-LIBC = ctypes.CDLL(None, use_errno=True)
 
 Way = tuple[str, str]
 """One direction of a link: (source machine, target machine)."""
@@ -204,8 +200,7 @@ def sweep() -> None:
 def enter(namespace: str) -> None:
     """Move the calling thread into the namespace permanently. Raises OSError."""
     with (NAMESPACES / namespace).open() as handle:
-        if LIBC.setns(handle.fileno(), CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), f"setns {namespace}")
+        os.setns(handle, os.CLONE_NEWNET)
 
 
 def wake_listener(namespace: str, seconds: float) -> socket.socket:

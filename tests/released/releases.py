@@ -181,5 +181,4 @@ class OldAgent(MeshAgent):
 
 def _unpack(name: str, directory: Path) -> None:
     with tarfile.open(RELEASED / name) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 added the filters
         archive.extractall(directory)

@@ -1,11 +1,12 @@
 """A cluster of two: `server`, an ordinary agent with the only vote, and `guest`, the virtual machine."""
 
+import os
 import subprocess
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
-from tests.netns.network import CLONE_NEWNET, LIBC, Network, enter
+from tests.netns.network import Network, enter
 from tests.systemd.machines import BRIDGE_ADDRESS, Webhook
 from tests.vm import disk
 from tests.vm.guest import SERIAL_PORT, SLOW_SECONDS, Guest
@@ -42,7 +43,7 @@ def private_network():
             subprocess.run(["ip", "-batch", "-"], input=LINKS, text=True, check=True)
             yield network.namespace("server")
         finally:
-            assert LIBC.setns(original.fileno(), CLONE_NEWNET) == 0
+            os.setns(original, os.CLONE_NEWNET)
             network.close()
 
 

@@ -97,7 +97,7 @@ def test_plain_http_loads_no_certificates(send, monkeypatch, url):
 
 
 def test_a_host_name_with_an_empty_label_is_reported_as_invalid():
-    """Since Python 3.13, the error has a `reason`, which is only "label empty". No lookup takes place."""
+    """The error has a `reason`, which is only "label empty". No lookup takes place."""
     assert "the URL or a header is not valid" in why_failed({"method": "GET", "url": "http://shop..invalid/"})
 
 
