@@ -17,6 +17,7 @@ from meshcron.service.reads.executions import read_output
 from meshcron.service.schema import fields, views
 from meshcron.service.schema.execution_json import execution_json
 from meshcron.service.schema.json_types import about
+from meshcron.service.schema.without_work import hide_in_reasons
 from meshcron.service.service import COMMIT_WAIT_SECONDS
 from meshcron.service.sources import OutputChunk
 
@@ -152,7 +153,8 @@ class OutputHandler(Handler):
             if await self.pause(pause):
                 return
             pause = min(pause * 2, POLL_SECONDS_MAX)
-        self._event("end", f"{ENDED}{offset}", execution_json(ending, name, output=""))
+        shown = execution_json(ending, name, output="")
+        self._event("end", f"{ENDED}{offset}", hide_in_reasons(shown) if self.has_job_token else shown)
 
     def _event(self, kind: str, event_id: int | str, value: object) -> None:
         self.write(f"event: {kind}\nid: {event_id}\ndata: ".encode() + views.encode(value) + b"\n\n")

@@ -10,9 +10,11 @@ from meshcron.api.access.session import Tickets
 from meshcron.domain.commands import RunJob
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.forwarder import USER_HEADER, VIA_HEADER
+from meshcron.service.schema.forms import job_form
 from meshcron.web import routes as web
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS
+from tests.unit.api.samples import EVERY_FIELD
 from tests.unit.web.conftest import SETTINGS
 
 SECRET = "mc_secret-of-the-hook"
@@ -106,6 +108,38 @@ def test_a_job_token_can_do_no_more_than_the_operator_role(port, cluster):
     assert hook("POST", "/v1/jobs/mine/run", {"env": {"PATH": "/tmp"}}).status == 403
     cluster.add_job("mine", tags={"role": "db"})
     assert hook("POST", "/v1/jobs/mine/run-on", {"agents": ["agent2"]}).status == 403
+
+
+def test_a_job_token_sees_only_when_and_where_its_job_runs(port, cluster):
+    """The list is kept apart from the product's, so that showing one more field is a decision."""
+    cluster.views["mine"] = replace(cluster.views["mine"], job=job_form(EVERY_FIELD | {"name": "mine"}))
+    whole, shown = (Client(port, secret)("GET", "/v1/jobs/mine").json for secret in (SECRETS["viewer"], SECRET))
+    assert shown.keys() == whole.keys()
+    assert {key: value for key, value in shown.items() if value != whole[key]} == {
+        **dict.fromkeys("command cwd description fail_on_output only_if payload run_as_user umask".split(), "..."),
+        **dict.fromkeys(("owner", "owner_email"), "..."),
+        **{key: {} for key in ("env", "metadata", "notify", "processors", "secrets")},
+        "executor_config": {"command": "..."},
+        "limits": {"memory": 0, "processes": 0},
+        "nice": 0,
+    }
+
+
+@pytest.mark.parametrize(
+    ("reason", "shown"),
+    [
+        ("exit code 3", "exit code 3"),
+        ("secrets.DB: the secret was deleted", "secrets: ..."),
+        ("cannot be started: Permission denied: /srv/app", "cannot be started: ..."),
+        ("internal error while starting it: KeyError('DB')", "internal error while starting it: ..."),
+        ("waiting for only_if (cwd: no folder '/srv/app' on this machine)", "waiting for only_if (cwd: ..."),
+    ],
+)
+def test_a_reason_does_not_quote_a_hidden_field(port, cluster, reason, shown):
+    execution = cluster.add_execution("mine", reason=reason)
+    path = f"/v1/jobs/mine/executions/{execution.public_id}"
+    responses = [Client(port, secret)("GET", path) for secret in (SECRETS["viewer"], SECRET)]
+    assert [response.json["reason"] for response in responses] == [reason, shown]
 
 
 def test_a_job_token_cannot_sign_in_or_act_on_behalf_of_a_user(port, browser):
