@@ -6,7 +6,11 @@ import msgspec
 import pytest
 
 from meshcron.core.catalog.state.notice_queues import Head
+from meshcron.core.members.newer_data import NewerDataRow
+from meshcron.core.members.successor import SuccessorRow
 from meshcron.domain.standalone import Holder
+from meshcron.formats.entries import TakenOver
+from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Excused, Progress
 from meshcron.formats.pending_rows import row_of, value_of
 from meshcron.formats.rows import PendingRow
@@ -42,4 +46,22 @@ def test_a_pending_row_is_read_and_written_as_it_is_stored(columns):
 @pytest.mark.parametrize("text", META, ids=["notification queue", "holder"])
 def test_a_meta_row_is_read_and_written_as_it_is_stored(text):
     value = META[text]
+    assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+
+
+TAKEOVER = {
+    '{"voter_id":"ab","node_id":"cd","generation":1,"roster_index":7,"has_yielded":true}': SuccessorRow(
+        "ab", "cd", 1, 7, has_yielded=True
+    ),
+    '{"node_id":"cd","generation":1,"voter":"web","until_wall_us":5,"step":"claimed","notified":["ops"]}': NewerDataRow(
+        node_id="cd", generation=1, voter="web", until_wall_us=5, step="claimed", notified=("ops",)
+    ),
+    '{"node_id":"cd","generation":1,"roster_index":7,"is_takeover":true}': Origin("cd", 1, 7, is_takeover=True),
+    '{"type":"taken_over","cluster_us":5,"voter":"web","replica":"db"}': TakenOver(5, "web", "db"),
+}
+
+
+@pytest.mark.parametrize("text", TAKEOVER, ids=["successor", "newer data", "origin", "entry"])
+def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
+    value = TAKEOVER[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)

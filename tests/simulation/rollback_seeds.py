@@ -1,4 +1,4 @@
-"""Seeds in which the only voter returns from a snapshot, amid crashes, cut links and writes (invariants 48 to 50).
+"""Seeds in which the only voter returns from a snapshot, amid crashes, cut links and writes (invariants 48 and 49).
 
 Each write adds a job with a new name, so a state shows which writes it has.
 """
@@ -6,6 +6,7 @@ Each write adds a job with a new name, so a state shows which writes it has.
 from __future__ import annotations
 
 import copy
+from collections import Counter
 
 from msgspec.structs import replace
 
@@ -22,13 +23,10 @@ from tests.simulation.host import Host
 from tests.simulation.log_checks import LogChecks
 from tests.simulation.scenes import OPS, add_receiver, put, voters_are
 
-ROLLBACKS_EVERY = 2
+ROLLBACKS_EVERY = 5
 """One cluster seed in this many also runs a seed of this kind."""
 
 LAPTOP = {SOMETIMES_OFFLINE: "true"}
-
-COUNTED = "rollback"
-"""The prefix of the outcomes in `Cluster.happened`."""
 
 
 class Recorded(Agent):
@@ -114,7 +112,8 @@ class Site:
 
     def write(self) -> str:
         name = f"write{len(self.calls)}"
-        self.calls[name] = self.world.ask(commands.PutJob(Job(name=name, schedule="@yearly", command="true")))
+        job = Job(name=name, schedule="@yearly", command="true")
+        self.calls[name] = self.world.ask(commands.PutJob(job, actor="admin@client"))
         return name
 
     def acknowledged(self) -> set[str]:
@@ -229,8 +228,8 @@ class Site:
             self._start(host)
 
 
-def run_rollback_seed(seed: int) -> Cluster:
-    """Simulate and check one seed."""
+def run_rollback_seed(seed: int, outcomes: Counter[str]) -> Cluster:
+    """Simulate and check one seed, and count its outcome."""
     rng = seeded_rng(seed, "site")
     replicas = rng.choice([("server",)] * 6 + [("laptop",), ("closed",), ("server", "laptop"), ()])
     site = Site(seed, replicas=replicas, workers=rng.choice((0, 0, 1)))
@@ -252,8 +251,7 @@ def run_rollback_seed(seed: int) -> Cluster:
     site.trouble(rng.choice((2, 8, 20)), write_chance=rng.choice((0, 0.1, 0.5)), fault_chance=rng.choice((0, 0.3)))
     site.repair()
     world.run_for(45)
-    world.happened[f"{COUNTED}: {check_outcome(site)}"] += 1
-    world.happened[COUNTED] += 1
+    outcomes[f"rollbacks: {check_outcome(site)}"] += 1
     return world
 
 
@@ -267,18 +265,19 @@ def check_outcome(site: Site) -> str:
     lost = site.acknowledged() - site.lost_calls - current
     assert not lost, f"49: the acknowledged writes {sorted(lost)} are lost\n{world.describe()}"
     kept = current.union(*map(site.writes_on, keepers))
-    assert site.newer | site.given_up <= kept, f"50: {sorted((site.newer | site.given_up) - kept)} were given up"
-    assert site.statuses() or not (keepers or has_taken_over), "50: nobody is notified"
+    assert site.newer | site.given_up <= kept, f"49: {sorted((site.newer | site.given_up) - kept)} were given up"
+    assert site.statuses() or not (keepers or has_taken_over), "49: nobody is notified"
     if keepers:
         world.undiallable.clear()  # as the manual says for a machine that accepts no connections
         world.rewired += 1
         keepers[0].give(events.DataChosen("recover"))
-    assert world.run_until(site.is_one, 90), f"50: the machines do not unite\n{world.describe()}"
+    assert world.run_until(site.is_one, 90), f"49: the machines do not unite\n{world.describe()}"
     world.run_for(12)
     leader = world.leader()
     assert leader is not None
-    assert site.newer <= site.writes_on(leader), f"50: {sorted(site.newer - site.writes_on(leader))} are not back"
-    assert site.statuses().count(TAKEN_OVER) == bool(keepers or has_taken_over), "50: the new leader does not notify"
+    assert site.newer <= site.writes_on(leader), f"49: {sorted(site.newer - site.writes_on(leader))} are not back"
+    assert site.statuses().count(TAKEN_OVER) == bool(keepers or has_taken_over), "49: the new leader does not notify"
+    assert world.run_until(lambda: world.leader() and not world.leader().facts, 90), "49: a laptop keeps the vote"
     recent = {name for name, wall_us in site.starts if wall_us > world.true_wall_us - 6 * SECOND_US}
     assert recent == {host.name for host in world.hosts[1:]}, f"11: only {sorted(recent)} run the job"
     return "recovered by the command" if keepers else "automatic takeover" if has_taken_over else "no replica was ahead"

@@ -8,6 +8,7 @@ import os
 import sys
 import time
 import traceback
+from collections import Counter
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from functools import partial
 from pathlib import Path
@@ -20,6 +21,7 @@ from tests.simulation import (
     combinations,
     health_seeds,
     network_seeds,
+    rollback_seeds,
     room_seeds,
     test_seeds,
 )
@@ -31,7 +33,7 @@ CHUNK = 10
 """Seeds per task of a worker process: a few seconds of work, so that progress shows soon."""
 
 
-def run_cluster_seed(seed: int, *, on_etcd: bool) -> int:
+def run_cluster_seed(seed: int, outcomes: Counter[str], *, on_etcd: bool) -> int:
     """Run a cluster seed, and the other kinds of seeds that go with its number. Returns the number of events."""
     events = cluster_seeds.run_and_check_seed(seed, on_etcd=on_etcd).events
     if combinations.combined([seed]):
@@ -42,14 +44,17 @@ def run_cluster_seed(seed: int, *, on_etcd: bool) -> int:
         events += health_seeds.run_health_seed(seed, on_etcd=on_etcd).events
     if seed % room_seeds.ROOMS_EVERY == 0:
         events += room_seeds.run_room_seed(seed // room_seeds.ROOMS_EVERY, on_etcd=on_etcd).events
+    if seed % rollback_seeds.ROLLBACKS_EVERY == 0 and not on_etcd:
+        events += rollback_seeds.run_rollback_seed(seed // rollback_seeds.ROLLBACKS_EVERY, outcomes).events
     return events
 
 
-def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[list[tuple[int, str]], int]:
-    """Run `count` seeds. Returns the failures (a line each; for one seed, its traceback) and the event count."""
+def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[list[tuple[int, str]], int, Counter[str]]:
+    """Run `count` seeds. Returns the failures (a line each; for one seed, its traceback), the event count, and how
+    often each outcome of a rollback occurred."""
     on_etcd, whole = wanted.ledger == "etcd", wanted.count == 1
     failed: list[tuple[int, str]] = []
-    events = 0
+    events, outcomes = 0, Counter[str]()
     for seed in range(first, first + count):
         try:
             if wanted.alone:
@@ -66,12 +71,14 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
                 events += network_seeds.run_network_seed(seed, on_etcd=on_etcd).events
             elif wanted.rooms:
                 events += room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
+            elif wanted.rollbacks:
+                events += rollback_seeds.run_rollback_seed(seed, outcomes).events
             else:
-                events += run_cluster_seed(seed, on_etcd=on_etcd)
+                events += run_cluster_seed(seed, outcomes, on_etcd=on_etcd)
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))
-    return failed, events
+    return failed, events, outcomes
 
 
 def collect_rarely() -> None:
@@ -89,15 +96,16 @@ def main() -> int:
     kinds.add_argument("--errors", action="store_true")
     kinds.add_argument("--networks", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
+    kinds.add_argument("--rollbacks", action="store_true")
     kinds.add_argument("--stories", action="store_true")
     kinds.add_argument("--healing", action="store_true")
     parser.add_argument("count", type=int, nargs="?", default=10_000)
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    kind_names = "alone", "errors", "networks", "rooms", "stories", "healing"
+    kind_names = "alone", "errors", "networks", "rooms", "rollbacks", "stories", "healing"
     options = [f"--{kind}" for kind in kind_names if getattr(wanted, kind)]
-    if on_etcd and (wanted.alone or wanted.stories):
+    if on_etcd and (wanted.alone or wanted.rollbacks or wanted.stories):
         parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")
     if on_etcd and wanted.healing:
         parser.error("each healing story chooses its own ledger; remove --ledger etcd")
@@ -106,6 +114,7 @@ def main() -> int:
     print(f"{wanted.count} seeds from {wanted.first} on, {processes} at a time", flush=True)
     began = shown = time.monotonic()
     done = events = 0
+    outcomes = Counter[str]()
     failed: list[tuple[int, str]] = []
     end = wanted.first + wanted.count
     some = partial(run_some, wanted=wanted)
@@ -115,7 +124,8 @@ def main() -> int:
             for first in range(wanted.first, end, CHUNK)
         }
         for one in as_completed(work):
-            found, handled = one.result()
+            found, handled, counted = one.result()
+            outcomes += counted
             done, events = done + work[one], events + handled
             for seed, why in found:
                 print(f"seed {seed} failed: {why}", flush=True)
@@ -123,6 +133,8 @@ def main() -> int:
             if time.monotonic() - shown > PROGRESS_S:
                 shown = time.monotonic()
                 print(f"{done} of {wanted.count}, {len(failed)} failed, {shown - began:.0f} s", flush=True)
+    for outcome, count in sorted(outcomes.items()):
+        print(f"{count:5} {outcome}")
     if failed:
         print(f"replay: {' '.join(['scripts/seeds', *options, '1', str(min(failed)[0])])}")
     took = time.monotonic() - began

@@ -41,6 +41,7 @@ def add_daily_job(machine, options="--all"):
 
 def take_snapshot(machine):
     """Shut the machine down for it. So its agent later returns to a start number that the others have seen."""
+    time.sleep(3)  # the replica confirms the last write with a heartbeat
     machine.run("systemctl stop meshcron")
     machine.power_off()
     machine.take_snapshot()
@@ -75,7 +76,7 @@ def run_printed_commands(machine):
     assert "newer-jobs" not in machine.run("meshcron status")
 
 
-def test_a_daily_job_is_not_repeated_and_the_printed_commands_restore_the_newer_jobs(machines):
+def test_a_daily_job_is_not_repeated_and_the_replica_takes_over(machines):
     first, second = two_machines(machines)
     first.run("meshcron add report @weekly --one -- echo old")
     first.run("meshcron token add ci --role viewer")
@@ -93,16 +94,10 @@ def test_a_daily_job_is_not_repeated_and_the_printed_commands_restore_the_newer_
     time.sleep(15)
     print(machines.mail_server.received())
     [mail] = rollback_mails(machines)
-    assert 'run "meshcron status" on m2' in mail
+    assert "m2 has taken over with the newer data" in " ".join(mail.split())
     assert (runs_on(first), runs_on(second)) == (0, 1), "the first machine's own line went with its disk"
-    for command in ("meshcron status", "meshcron doctor"):
-        for machine in (first, second):
-            assert "revoked tokens may work again" in words_of(machine, command)
     assert "m1, the only voter, was rolled back" in second.journal()
-    words_of(first, "meshcron ls; meshcron history")
-
-    assert "newer" not in first.run("meshcron ls")
-    run_printed_commands(second)
+    assert "viewer" not in first.run("meshcron token list")
     assert "edited" in first.run("meshcron run report --wait")
     assert "newer" in first.run("meshcron run newer --wait")
 
@@ -125,6 +120,7 @@ def test_a_laptop_that_returns_later_keeps_the_newer_jobs_and_repeats_nothing(ma
     assert not rollback_mails(machines)
     laptop.resume()
     wait_for(lambda: rollback_mails(machines), "the mail", 60)
+    wait_for(lambda: laptop.attempt("meshcron recover --rejoin").returncode == 0, "the choice", 60)
     wait_until_both_are_online(first, laptop)
     time.sleep(15)
     assert runs_on(laptop) == 1
@@ -152,8 +148,9 @@ def test_a_standalone_job_runs_each_time_once(machines, voter):
     assert "success" in first.run("meshcron ls")
 
 
-def test_after_a_rotated_key_the_other_machine_rejoins_with_an_invitation(machines):
+def test_after_a_rotated_key_the_old_voter_rejoins_with_an_invitation(machines):
     first, second = two_machines(machines)
+    first.run("meshcron add older @weekly --all -- true")
     take_snapshot(first)
     old_key = fingerprint(first)
     wait_until_both_are_online(first, second)
@@ -163,12 +160,9 @@ def test_after_a_rotated_key_the_other_machine_rejoins_with_an_invitation(machin
     first.roll_back()
     first.boot()
     wait_for(lambda: rollback_mails(machines), "the mail", 60)
-    wait_for(lambda: "meshcron join CODE" in second.attempt("meshcron doctor").stdout, "the advice", 60)
-    first.run("meshcron members rm m2")
-    wait_for(lambda: "m2" not in first.run("meshcron members"), "the removal", 60)
-    second.run(f"meshcron join {invite(first)}")
+    wait_for(lambda: "meshcron join CODE" in words_of(first, "meshcron doctor"), "the advice", 60)
+    first.run(f"meshcron join {invite(second)}")
     wait_until_both_are_online(first, second)
-    run_printed_commands(second)
     assert "newer" in first.run("meshcron run newer --wait")
 
 

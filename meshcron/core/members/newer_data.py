@@ -44,6 +44,8 @@ class NewerData:
         """While this is set, the agent takes nothing from other agents that would change its data."""
         self.recovered = row if is_recovering else None
         """Set if this start of the agent takes over."""
+        self.others: dict[str, int] = {}
+        """The last applied entry of each other replica that keeps newer data, by its name."""
 
     def keep(self, row: NewerDataRow, turn: Turn) -> None:
         self.kept = row

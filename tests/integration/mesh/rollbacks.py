@@ -1,6 +1,16 @@
 """Snapshots of a real agent's data directory."""
 
 import shutil
+import sqlite3
+from contextlib import closing
+
+from meshcron.core.members import successor
+
+
+def has_successor(agent):
+    """Whether the only voter has stored that its replica has every write."""
+    with closing(sqlite3.connect(f"{(agent.directory / 'database').as_uri()}?mode=ro", uri=True)) as database:
+        return successor.KEY in dict(database.execute("SELECT * FROM meta"))
 
 
 def take_snapshot(agent):

@@ -296,6 +296,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
             Rollback(voter=NAME, until_wall_us=INSTANT, decided_wall_us=INSTANT, found_wall_us=INSTANT, replica=NAME),
         )
     ],
+    entries.TakenOver: [entries.TakenOver(INSTANT, NAME, NAME)],
     entries.JobResumed: [entries.JobResumed(INSTANT, INDEX, INDEX, False)],
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
