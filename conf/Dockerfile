@@ -1,15 +1,16 @@
 # The meshcron agent as a container image (docs/containers.md). In the checkout:
 #   docker build -f conf/Dockerfile -t meshcron .
-ARG BASE=debian:13-slim
+ARG BASE=python:3.15-slim-trixie
 
 FROM $BASE AS python
 # A machine ID that changes with the image would make the data directory look like a copy from another machine.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates curl docker-cli python3 tini tzdata \
+    && apt-get install -y --no-install-recommends ca-certificates curl docker-cli tini tzdata \
     && rm -rf /var/lib/apt/lists/* /etc/machine-id
+# The base image has no bytecode, and jobs of other users cannot write any.
+RUN python3 -m compileall -q -j 0 /usr/local/lib/python3.*
 
 FROM python AS build
-RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
 COPY CHANGELOG.md LICENSE README.md SECURITY.md pyproject.toml setup.py /src/
 COPY conf /src/conf
 COPY docs /src/docs

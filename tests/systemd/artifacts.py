@@ -18,7 +18,7 @@ from tests.systemd.machines import Machines
 
 INSTALLATIONS = {
     "meshcron-{version}-py3-none-any.whl": (
-        "python3 -m venv /opt/wheel && /opt/wheel/bin/pip install {file} && /opt/wheel/bin/meshcron install",
+        "python3.15 -m venv /opt/wheel && /opt/wheel/bin/pip install {file} && /opt/wheel/bin/meshcron install",
         "/opt/wheel",
     ),
     "meshcron-{version}.tar.gz": ("tar xzf {file} && meshcron-*/scripts/install", "/opt/meshcron"),
@@ -67,7 +67,7 @@ def main(directory, version):
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         shutil.copytree(directory, work / "layer/artifacts")
-        disk = [work / "layer", layers.wheels(), layers.debian()]
+        disk = [work / "layer", *layers.fresh_machine()]
         for pattern, (install, program) in INSTALLATIONS.items():
             name = pattern.format(version=version)
             journal = io.StringIO()

@@ -1,4 +1,4 @@
-"""A substitute for `debian:13-slim`, from which conf/Dockerfile builds without a network."""
+"""A substitute for `python:3.15-slim-trixie`, from which conf/Dockerfile builds without a network."""
 
 import re
 import shutil
@@ -6,7 +6,7 @@ import subprocess
 
 from tests.systemd import layers
 
-SUITE, PYTHON = "trixie", "3.13"
+SUITE = "trixie"
 
 LOCAL_REPOSITORY = """
     mkdir -p /debs/partial && cd /debs
@@ -31,8 +31,12 @@ def layer():
         mmdebstrap = ["mmdebstrap", "--quiet", "--mode=root", "--variant=apt", "--skip=cleanup/apt/lists", SUITE, base]
         subprocess.run(["unshare", "--mount", *mmdebstrap], check=True)
         subprocess.run(["chroot", base, "bash", "-ec", LOCAL_REPOSITORY, "-", *packages], check=True)
-        layers.download_wheels(base / "wheels", PYTHON, layers.requirements())
+        layers.conda(root / "python", "--relocate-prefix", "/usr/local", "--no-pyc", f"python={layers.PYTHON}")
+        shutil.rmtree(base / "usr/local")
+        (root / "python").rename(base / "usr/local")
+        layers.download_wheels(base / "wheels", layers.PYTHON, layers.requirements())
         subprocess.run(["tar", "-cf", root / "base.tar", "--exclude=./dev/*", "-C", base, "."], check=True)
         shutil.rmtree(base)
 
-    return layers.cached("base-image", (SUITE, packages, layers.requirements(), layers.CONSTRAINTS.read_text()), build)
+    inputs = (SUITE, layers.PYTHON, packages, layers.requirements(), layers.CONSTRAINTS.read_text())
+    return layers.cached("base-image", inputs, build)

@@ -14,9 +14,9 @@ apt-get --yes autoremove --purge
 
 
 def disk_layers():
-    """Debian 12's pipx, Debian 13 in the cache of apt, and the wheels for the Python versions of both."""
+    """Debian 12's pipx, Debian 13 in the cache of apt, and the wheels with which pipx sets itself up."""
     pipx = layers.with_packages("pipx", ("pipx",))
-    wanted = [*layers.requirements(), "apprise", "pip", "wheel"]
+    wanted = ["pip", "wheel"]
 
     def download_packages(root):
         for directory in "etc/apt/sources.list.d", "var/lib/apt/lists/partial", "var/cache/apt/archives/partial":
@@ -34,9 +34,8 @@ def disk_layers():
         subprocess.run([*apt, "full-upgrade", "--download-only", "--no-install-recommends"], check=True)
 
     def download_wheels(root):
-        for version in "3.11", "3.13":
-            layers.download_wheels(root / "wheels", version, wanted)
+        layers.download_wheels(root / "wheels", layers.DEBIAN_PYTHON, wanted)
 
     packages = layers.cached("debian-13", (SOURCES, pipx.name), download_packages)
-    wheels = layers.cached("wheels-13", (wanted, layers.CONSTRAINTS.read_text()), download_wheels)
+    wheels = layers.cached("pipx-wheels", (wanted, layers.CONSTRAINTS.read_text()), download_wheels)
     return packages, wheels, pipx

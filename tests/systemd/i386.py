@@ -1,4 +1,4 @@
-"""Machines with Debian 12 for i386. Like 32-bit ARM, it has a `time_t` of 32 bits, and few wheels.
+"""Machines with a Debian for i386 that has Python 3.15. Like 32-bit ARM, it has a `time_t` of 32 bits, and few wheels.
 
 Their kernel is the host's. `python -m tests.systemd.i386` fills the cache of layers ahead of the tests.
 """
@@ -11,7 +11,8 @@ import subprocess
 from tests.systemd import layers
 from tests.systemd.machines import Machine
 
-PACKAGES = "systemd,systemd-sysv,dbus,python3-venv,ca-certificates,sudo,iproute2,procps,curl,tzdata"
+SUITE = "forky"
+PACKAGES = "systemd,systemd-sysv,dbus,python3,python3.15-venv,ca-certificates,sudo,iproute2,procps,curl,tzdata"
 
 IN_OVERLAY = """
     mount -t overlay overlay -o "lowerdir=$1,upperdir=$2,workdir=$3/work,volatile" "$3/mnt"
@@ -28,18 +29,18 @@ QUICK_BUILD = "CFLAGS=-O0 SKIP_CYTHON=1 LIBSODIUM_MAKE_ARGS='TESTS= check_PROGRA
 
 
 def debian():
-    """Debian 12 with systemd, and without a compiler."""
+    """Debian with systemd, and without a compiler."""
 
     def build(root):
         options = ["--quiet", "--mode=root", "--arch=i386", "--variant=apt", "--skip=check/qemu"]
-        subprocess.run(["unshare", "-m", "mmdebstrap", *options, f"--include={PACKAGES}", "bookworm", root], check=True)
+        subprocess.run(["unshare", "-m", "mmdebstrap", *options, f"--include={PACKAGES}", SUITE, root], check=True)
         for name in "var/lib/dbus/machine-id", "etc/hostname":
             (root / name).unlink(missing_ok=True)
         for name in "etc/machine-id", "etc/resolv.conf":
             (root / name).write_text("")
         (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
 
-    return layers.cached("i386", PACKAGES, build)
+    return layers.cached("i386", (SUITE, PACKAGES), build)
 
 
 def fill(root, lower_layers, script):
@@ -60,7 +61,7 @@ def compiler():
     )
     script = f"""
         apt-get -qq update --error-on=any
-        DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends {packages}
+        DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends {packages} python3.15-dev
         apt-get clean
     """
     return layers.cached("i386-compiler", (script, debian().name), lambda root: fill(root, [debian()], script))
@@ -69,7 +70,7 @@ def compiler():
 def with_wheels(name, wanted, constraints):
     """/wheels, where pip finds these packages. pip has compiled those that the index has only as source."""
     script = f"""
-        python3 -m venv /tmp/venv
+        python3.15 -m venv /tmp/venv
         printf %s {shlex.quote(constraints.read_text())} >/tmp/constraints
         {QUICK_BUILD} /tmp/venv/bin/pip wheel --wheel-dir /wheels --constraint /tmp/constraints {shlex.join(wanted)}
         printf '[global]\\nno-index = true\\nfind-links = /wheels\\n' >/etc/pip.conf

@@ -16,8 +16,13 @@ from pathlib import Path
 CHECKOUT = Path(__file__).parents[2]
 SCRIPT = Path(__file__).with_name("machines.sh")
 CACHE = Path(os.environ.get("MACHINES_CACHE") or CHECKOUT / ".machines")
-CONSTRAINTS = CHECKOUT / "conf/constraints.txt"
-SITE_PACKAGES = "opt/meshcron/lib/python3.11/site-packages"
+PINS = "conf/constraints.txt"
+CONSTRAINTS = CHECKOUT / PINS
+PYTHON = "3.15"
+DEBIAN_PYTHON = "3.11"
+"""The version of a machine's `python3`, which is too old for this checkout."""
+PYTHON_HOME = "usr/local/python"
+SITE_PACKAGES = f"opt/meshcron/lib/python{PYTHON}/site-packages"
 
 LAUNCHER = """#!/opt/meshcron/bin/python3
 import sys
@@ -92,40 +97,82 @@ def tools():
     return with_packages("recipes", ("restic", "rsync", "wireguard-tools", "wireguard-go", "libpam-systemd", "polkitd"))
 
 
-def requirements():
-    return tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]
+def requirements(checkout=CHECKOUT):
+    return tomllib.loads((checkout / "pyproject.toml").read_text())["project"]["dependencies"]
 
 
-def download_wheels(directory, python, wanted):
-    options = ["--quiet", "--dest", directory, "--python-version", python, "--only-binary", ":all:"]
-    options += ["--constraint", CONSTRAINTS]
+def download_wheels(directory, version, wanted, constraints=CONSTRAINTS):
+    options = ["--quiet", "--dest", directory, "--python-version", version, "--only-binary", ":all:"]
+    options += ["--constraint", constraints]
     subprocess.run([sys.executable, "-m", "pip", "download", *options, "setuptools", *wanted], check=True)
 
 
 def wheels():
     """/wheels, where pip finds the dependencies. The machines have no route to the internet."""
-    wanted = [*requirements(), "prometheus-client"]  # upgrade tests install 8034c91, which needs it
+    wanted = [*requirements(), "apprise", "prometheus-client"]  # the last stands for a package that a user has added
+    inputs = (PYTHON, wanted, CONSTRAINTS.read_text())
+    return cached("wheels", inputs, lambda root: download_wheels(root / "wheels", PYTHON, wanted))
+
+
+def last_release():
+    """/released: the sources of the last release, and the wheels with which it runs on Debian's own Python."""
+    from tests.released.releases import LAST_RELEASE  # scripts/release uses this module without meshcron
 
     def build(root):
-        download_wheels(root / "wheels", "3.11", wanted)
+        LAST_RELEASE.unpack_sources(root / "released")
+        wanted = [*requirements(root / "released"), "apprise"]
+        download_wheels(root / "wheels", DEBIAN_PYTHON, [*wanted, "typing-extensions"], root / "released" / PINS)
 
-    return cached("wheels", (wanted, CONSTRAINTS.read_text()), build)
+    return cached("last-release", LAST_RELEASE.commit, build)
 
 
-def newer_python():
-    """Python 3.13 in /newer, the wheels for it, and those of Apprise. Needs `micromamba`."""
-    wanted = [*requirements(), "apprise"]
+def conda(prefix, *arguments):
+    create = "micromamba create --quiet --yes --no-rc --override-channels --channel conda-forge --always-copy"
+    subprocess.run([*create.split(), "--prefix", prefix, *arguments], check=True)
+
+
+def python():
+    """Python as an administrator adds it beside Debian's, with a link in /usr/local/bin. Needs `micromamba`."""
 
     def build(root):
-        create = "micromamba create --quiet --yes --no-rc --override-channels --channel conda-forge python=3.13"
-        options = ["--always-copy", "--no-pyc", "--prefix", root / "newer", "--relocate-prefix", "/newer"]
-        subprocess.run([*create.split(), *options], check=True)
-        (root / "newer/ssl/cert.pem").unlink()
-        (root / "newer/ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
-        download_wheels(root / "wheels", "3.13", wanted)
-        download_wheels(root / "wheels", "3.11", ["apprise"])
+        home = root / PYTHON_HOME
+        conda(home, "--relocate-prefix", f"/{PYTHON_HOME}", "--no-pyc", f"python={PYTHON}")
+        shutil.rmtree(home / "share/zoneinfo")
+        (home / "share/zoneinfo").symlink_to("/usr/share/zoneinfo")
+        (home / "ssl/cert.pem").unlink()
+        (home / "ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
+        compile_all = ["-m", "compileall", "-q", "-j0", "-x", "site-packages", home / f"lib/python{PYTHON}"]
+        subprocess.run([home / "bin/python3", *compile_all], check=True)
+        (root / "usr/local/bin").mkdir()
+        (root / f"usr/local/bin/python{PYTHON}").symlink_to(f"/{PYTHON_HOME}/bin/python{PYTHON}")
 
-    return cached("python-3.13", (wanted, CONSTRAINTS.read_text()), build)
+    return cached("python", (PYTHON, PYTHON_HOME), build)
+
+
+def fresh_machine():
+    """The layers of a machine without meshcron and its sources."""
+    return [wheels(), python(), debian()]
+
+
+def distribution_python():
+    """A copy of `python` in /usr, where it is `python3`, as on a newer distribution. Its libraries have a directory of
+    their own, because they would hide Debian's."""
+
+    def build(root):
+        home, name = python() / PYTHON_HOME, f"python{PYTHON}"
+        shutil.copytree(home / "lib" / name, root / "usr/lib" / name)
+        (root / "usr/lib" / f"{name}-libs").mkdir()
+        for library in home.glob("lib/lib*.so.*"):
+            shutil.copy(library, root / "usr/lib" / f"{name}-libs", follow_symlinks=False)
+        (root / "usr/bin").mkdir()
+        shutil.copy(home / "bin" / name, root / "usr/bin")
+        (root / "usr/bin/python3").symlink_to(name)
+        conda(root / "tools", "patchelf")
+        binaries = [root / "usr/bin" / name, *root.glob(f"usr/lib/{name}/lib-dynload/*.so")]
+        subprocess.run([root / "tools/bin/patchelf", "--set-rpath", f"/usr/lib/{name}-libs", *binaries], check=True)
+        shutil.rmtree(root / "tools")
+
+    return cached("distribution-python", python().name, build)
 
 
 def dependencies():
@@ -137,14 +184,15 @@ def dependencies():
             mkdir "$1/opt/meshcron" "$1/opt/wheels"
             mount --bind "$2/opt/meshcron" "$1/opt/meshcron"
             mount --bind "$3/wheels" "$1/opt/wheels"
-            chroot "$1" env -i /usr/bin/python3 -m venv /opt/meshcron
-            chroot "$1" env -i /opt/meshcron/bin/pip install --quiet --no-cache-dir --find-links /opt/wheels "${@:4}"
+            mount --bind -o ro "$4/usr/local" "$1/usr/local"
+            chroot "$1" env -i "/usr/local/bin/python$5" -m venv /opt/meshcron
+            chroot "$1" env -i /opt/meshcron/bin/pip install --quiet --no-cache-dir --find-links /opt/wheels "${@:6}"
         """
         (root / "opt/meshcron").mkdir(parents=True)
-        command = ["bash", "-ec", script, "-", debian(), root, wheels(), *requirements()]
+        command = ["bash", "-ec", script, "-", debian(), root, wheels(), python(), PYTHON, *requirements()]
         subprocess.run(["unshare", "--mount", *command], check=True)
 
-    return cached("dependencies", (requirements(), CONSTRAINTS.read_text()), build)
+    return cached("dependencies", (python().name, requirements(), CONSTRAINTS.read_text()), build)
 
 
 def sources(root):
@@ -169,3 +217,5 @@ def package(root, checkout=CHECKOUT):
 
 if __name__ == "__main__":
     dependencies()
+    distribution_python()
+    last_release()

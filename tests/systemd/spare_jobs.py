@@ -5,10 +5,10 @@ from tests.integration.agent.real_agent import wait_for
 WARNING = "spare copy that gets no security updates"
 PID = "systemctl show --value -p MainPID meshcron"
 
-REPLACE = "ln -s /newer/lib/python3.13 /usr/lib && ln -sf /newer/bin/python3.13 /usr/bin/python3"
-"""Needs `layers.newer_python`."""
-REMOVE = "rm -r /usr/bin/python3.11 /usr/lib/python3.11 /etc/python3.11 /usr/lib/*/libsqlite3.so*"
-"""Removes the system's Python, and a library that the agent needs."""
+REPLACE = "ln -sf python3.11 /usr/bin/python3"
+"""Gives `python3` another version. Needs `layers.distribution_python`."""
+REMOVE = "rm -r /usr/bin/python3.15 /usr/lib/python3.15 /usr/lib/python3.15-libs"
+"""Removes the system's Python with its libraries. The one in /usr/local stays."""
 
 ADD_JOBS = """set -e
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=site \
@@ -35,6 +35,11 @@ RRULE:FREQ=YEARLY
 END:VEVENT
 END:VCALENDAR
 """
+
+
+def use_distribution_python(machine):
+    """Move the environment of `machines.package_layers` to `layers.distribution_python`."""
+    machine.run("rm /opt/meshcron/bin/python* && /usr/bin/python3 -m venv --without-pip /opt/meshcron")
 
 
 def allow_other_user(machine):

@@ -120,7 +120,8 @@ def test_a_32_bit_agent_leads_64_bit_voters_with_equal_data_far_dates_and_http_j
 def test_the_unit_tests_of_schedules_formats_and_the_store_pass_on_32_bits(machines, tmp_path):
     shutil.copytree(layers.CHECKOUT / "tests", tmp_path / "layer/src/tests")
     machine = i386.add(machines, tmp_path / "layer", i386.pytest_wheels())
-    machine.run("python3 -m venv /opt/meshcron && /opt/meshcron/bin/pip install --no-compile /wheels/*", timeout=600)
+    machine.run("python3.15 -m venv /opt/meshcron")
+    machine.run("/opt/meshcron/bin/pip install --no-compile /wheels/*", timeout=600)
     assert machine.run(BITS) == "32\n"
     summary = machine.run(
         f"cd /src && /opt/meshcron/bin/pytest -q -rs --tb=short -m 'not allzones' {UNIT_TESTS}", timeout=1500

@@ -54,7 +54,7 @@ def unpack(machine, owner="root"):
 
 def make_newer(machine):
     """Turn the unpacked bundle into that of another version."""
-    file = "python/lib/python3.13/site-packages/meshcron/VERSION"
+    file = "python/lib/python3.15/site-packages/meshcron/VERSION"
     machine.run(f"cd 'my bundle' && echo 9.0 >{file} && sha256sum {file} >>SHA256SUMS")
 
 

@@ -1,8 +1,11 @@
-"""A real upgrade from Debian 12 to 13, which removes Python 3.11 and some of its libraries."""
+"""A real upgrade from Debian 12 to 13, which removes Python 3.11 and some of its libraries.
+
+The last release then runs on its spare Python, until it is upgraded to this checkout.
+"""
 
 import pytest
 
-from tests.systemd import debian_13, spare_jobs
+from tests.systemd import debian_13, layers, spare_jobs
 from tests.systemd.container_jobs import add, result
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -12,7 +15,7 @@ PIPX = "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin pipx"
 
 @pytest.fixture
 def machine(machines):
-    machine = machines.add(*debian_13.disk_layers())
+    machine = machines.add(layers.last_release(), *debian_13.disk_layers())
     spare_jobs.allow_other_user(machine)
     return machine
 
@@ -38,20 +41,20 @@ def upgrade_and_reboot(machine):
 
 
 def test_an_installation_from_a_checkout_survives_the_upgrade_to_debian_13(machine):
-    machine.run("/src/scripts/install && /opt/meshcron/bin/python -m pip install apprise", timeout=900)
+    machine.run("/released/scripts/install && /opt/meshcron/bin/python -m pip install apprise", timeout=900)
     upgrade_and_reboot(machine)
     assert "sudo scripts/install" in spare_jobs.remedy(machine)
     spare_jobs.check_install_script(machine)
     spare_jobs.check_jobs(machine)
-    machine.run("/opt/meshcron/lib/python3.13/spare/bin/python -m meshcron --version")
-    assert machine.run("meshcron install >&2 && ls /opt/meshcron/lib") == "python3.13\n"
+    assert machine.run("meshcron install >&2 && ls /opt/meshcron/lib") == "python3.15\n"
 
 
 def test_an_installation_with_pipx_survives_the_upgrade_to_debian_13(machine):
-    """The test then runs the command that `doctor` has printed."""
-    machine.run(f"{PIPX} install /src && {PIPX} inject meshcron apprise && meshcron install", timeout=900)
+    """The test then follows docs/upgrading.md."""
+    machine.run(f"{PIPX} install /released && {PIPX} inject meshcron apprise && meshcron install", timeout=900)
     upgrade_and_reboot(machine)
     spare_jobs.restore_network(machine)
-    machine.run(spare_jobs.remedy(machine).split('"')[1], timeout=900)
+    machine.run(f"{PIPX} uninstall meshcron && {PIPX} install --python python3.15 /src", timeout=900)
+    machine.run(f"{PIPX} inject meshcron apprise && meshcron install", timeout=900)
     assert spare_jobs.WARNING not in machine.run("meshcron status 2>&1")
     spare_jobs.check_jobs(machine)

@@ -3,12 +3,14 @@
 import itertools
 import json
 import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.api.original_routes import NEW_JOB, ROUTES, assert_fields
+from tests.systemd import layers
 from tests.systemd.fleet_guide import ansible_and_haproxy, blocks, write
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -29,7 +31,10 @@ class Fleet:
     """Five fresh servers, a client, and the control machine, which also runs haproxy. Only that has a checkout."""
 
     def __init__(self, machines):
-        self.control = machines.add(ansible_and_haproxy())
+        packages = machines.directory / "layer/packages"
+        subprocess.run([layers.CHECKOUT / "scripts/deb", packages], check=True)  # a machine cannot download Python
+        self.control = machines.add(packages.parent, ansible_and_haproxy())
+        write(self.control, "/src/scripts/deb", "#!/bin/sh\necho /packages/*.deb\n", "755")
         self.client = machines.add()
         self.servers = {name: machines.add() for name in ROLES}
         self.connect({"cron": self.control, "client": self.client, **self.servers})

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import LAST_RELEASE, R_8034C91
+from tests.released.releases import R_8034C91
 from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -144,10 +144,9 @@ def test_installing_the_service_from_a_program_in_a_home_directory_prints_a_warn
     machine.run(f"meshcron uninstall --purge --yes && test -x {program} && test ! -L /usr/local/bin/meshcron")
 
 
-def test_install_script_upgrades_the_last_release_while_a_job_runs(machines, tmp_path):
-    LAST_RELEASE.unpack_sources(tmp_path / "layer/old")
-    machine = machines.add(tmp_path / "layer")
-    machine.run("/old/scripts/install", timeout=600)
+def test_install_script_upgrades_the_last_release_while_a_job_runs(machines):
+    machine = machines.add(layers.last_release())
+    machine.run("/released/scripts/install", timeout=600)
     wait_for(lambda: machine.attempt("meshcron status").returncode == 0, "the old agent", 60)
     machine.run("meshcron add waits @manually -- 'touch /run/a; until [ -e /run/b ]; do sleep 1; done'")
     machine.run("meshcron run waits; until [ -e /run/a ]; do sleep 0.1; done")

@@ -10,15 +10,20 @@ from tests.systemd.spare_jobs import PID, REMOVE, REPLACE
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
-SPARE = "/opt/meshcron/lib/python3.11/spare"
+SPARE = "/opt/meshcron/lib/python3.15/spare"
 STATE = "systemctl show -p SubState -p NRestarts -p ExecMainStatus meshcron | sort | xargs"
 ERRORS = "journalctl --sync; journalctl -b -o cat -p err _SYSTEMD_UNIT=meshcron.service"
 
 
 @pytest.fixture
 def machine(machines):
-    """A machine that also has Python 3.13 in /newer, and its wheels."""
-    return machines.add(layers.newer_python())
+    return machines.add(layers.distribution_python())
+
+
+def add_with_package(machines):
+    machine = machines.add(*machines.package_layers, layers.distribution_python())
+    spare_jobs.use_distribution_python(machine)
+    return machine
 
 
 def check_refusal(machine, cause, remedy):
@@ -34,32 +39,24 @@ def check_refusal(machine, cause, remedy):
 
 
 def test_install_script_repairs_an_installation_after_python_was_replaced(machine):
-    """The system's Python is replaced by a newer version, which is later removed. Each time, running the install script
-    again makes meshcron work, with its job and history. After the first repair, the optional package Apprise is still
-    installed."""
+    """`python3` gets another version, and later the replacement is removed. Each time, running the install script again
+    makes meshcron work, with its job and history. After the first repair, Apprise is still installed."""
     machine.run("/src/scripts/install && meshcron add kept @yearly -- true && meshcron run kept --wait", timeout=600)
     machine.run("pgrep -x meshcron && /opt/meshcron/bin/python -m pip install apprise")
     machine.run(REPLACE)
-    check_refusal(machine, "is now Python 3.13", "sudo scripts/install")
+    check_refusal(machine, "is now Python 3.11", "sudo scripts/install")
     machine.run("/src/scripts/install && meshcron run kept --wait", timeout=600)
     machine.run("/opt/meshcron/bin/python -c 'import apprise'")
 
-    machine.run("rm -r /newer /usr/bin/python3")
+    machine.run("rm /usr/bin/python3.15")
     check_refusal(machine, "no longer exists", "sudo scripts/install")
     machine.run("/src/scripts/install && meshcron run kept --wait", timeout=600)
     assert [one["status"] for one in machine.json("meshcron history kept --json")] == ["success"] * 3
 
 
-def test_debian_package_keeps_working_when_python3_changes_version(machine):
-    """The package depends on `python3.11`, and does not use the `python3` link."""
-    package = machine.run("/src/scripts/deb /tmp", timeout=600).strip()
-    machine.run(f"dpkg --install {package} && meshcron install && {REPLACE} && systemctl restart meshcron")
-    wait_for(lambda: machine.attempt("meshcron status").returncode == 0, "the agent", 60)
-    assert machine.run("dpkg --verify meshcron; dpkg-query -Wf '${Depends}' meshcron").startswith("python3.11, ")
-
-
 def test_a_member_of_a_cluster_runs_container_jobs_on_its_spare_python(machines):
-    first, second = machines.add_with_package(), engines.add_machine(machines, "docker")
+    first, second = machines.add_with_package(), engines.add_machine(machines, "docker", layers.distribution_python())
+    spare_jobs.use_distribution_python(second)
     engines.start_container(second, "docker", "db")
     first.run(INSTALL)
     second.run(f"{INSTALL} --invite {first.run('meshcron invite').split()[-1]}")
@@ -73,9 +70,8 @@ def test_a_member_of_a_cluster_runs_container_jobs_on_its_spare_python(machines)
 
 
 def test_the_sender_works_on_the_spare_python(machines):
-    """The system also loses a library without which the old interpreter cannot start."""
-    machine = machines.add(*machines.package_layers, layers.newer_python())
-    machine.run(f"{INSTALL} && {REPLACE} && {REMOVE} /usr/lib/*/libexpat.so*")
+    machine = add_with_package(machines)
+    machine.run(f"{INSTALL} && {REPLACE} && {REMOVE}")
     spare_jobs.wait_for_spare(machine)
     http_jobs.check_restart(machine, machine, "systemctl restart meshcron")
     [sender] = http_jobs.senders(machine)
@@ -83,21 +79,26 @@ def test_the_sender_works_on_the_spare_python(machines):
 
 
 def test_an_installation_with_uv_has_a_spare_python(machines):
-    uv = layers.cached("uv", (), lambda root: layers.download_wheels(root / "wheels", "3.11", ["uv"]))
-    machine = machines.add(uv, layers.newer_python())
+    uv = layers.cached("uv", (), lambda root: layers.download_wheels(root / "wheels", layers.PYTHON, ["uv"]))
+    machine = machines.add(uv, layers.distribution_python())
     machine.run("python3 -m zipfile -e /wheels/uv-*.whl uv && install uv/*/scripts/uv /usr/local/bin")
     install = "UV_TOOL_DIR=/opt/uv/tools UV_TOOL_BIN_DIR=/usr/local/bin uv tool install --offline -f /wheels /src"
-    machine.run(f"{install} --no-index && meshcron install && meshcron add kept @yearly -- true", timeout=600)
+    machine.run(
+        f"{install} --no-index -p /usr/bin/python3 && meshcron install && meshcron add kept @yearly -- true",
+        timeout=600,
+    )
     machine.run(f"{REPLACE} && {REMOVE}")
     spare_jobs.wait_for_spare(machine)
     machine.run("meshcron run kept --wait")
     assert "--reinstall" in spare_jobs.remedy(machine)
-    machine.run(f"{install} --no-index --reinstall && meshcron install && meshcron run kept --wait", timeout=600)
+    machine.run(
+        f"{install} --no-index --reinstall -p 3.15 && meshcron install && meshcron run kept --wait", timeout=600
+    )
     assert spare_jobs.WARNING not in machine.run("meshcron status 2>&1")
 
 
 def test_the_spare_python_is_complete_or_absent_and_goes_only_with_its_environment(machines):
-    machine = machines.add_with_package()
+    machine = add_with_package(machines)
     machine.run("mv /opt/meshcron /srv && mount -t tmpfs -o size=150m,mode=755 tmpfs /opt && cp -a /srv/meshcron /opt")
     assert "there is no spare Python" in machine.run(f"{INSTALL} 2>&1 && meshcron status")
 
@@ -113,9 +114,9 @@ def test_the_spare_python_is_complete_or_absent_and_goes_only_with_its_environme
 
 def test_a_security_update_of_python_changes_nothing(machines):
     """The agent checks its Python every five seconds."""
-    machine = machines.add_with_package()
+    machine = add_with_package(machines)
     machine.run(INSTALL)
     agent = machine.run(PID)
-    machine.run("cd /usr/bin && cp python3.11 updated && mv updated python3.11 && sleep 12")
+    machine.run("cd /usr/bin && cp python3.15 updated && mv updated python3.15 && sleep 12")
     assert machine.run(PID) == agent
-    assert machine.run(f"systemctl restart meshcron && readlink /proc/$({PID})/exe") == "/usr/bin/python3.11\n"
+    assert machine.run(f"systemctl restart meshcron && readlink /proc/$({PID})/exe") == "/usr/bin/python3.15\n"

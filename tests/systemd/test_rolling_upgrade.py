@@ -9,7 +9,7 @@ import pytest
 
 from tests import checker
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import LAST_RELEASE
+from tests.systemd import layers
 from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -53,10 +53,9 @@ def voters(machine):
 
 
 @pytest.fixture
-def cluster(machines, tmp_path):
-    """Three voters of the last release, installed with pip."""
-    LAST_RELEASE.unpack_sources(tmp_path / "layer/released")
-    cluster = [machines.add(tmp_path / "layer") for _ in HOSTS]
+def cluster(machines):
+    """Three voters of the last release, installed with pip on Debian's own Python."""
+    cluster = [machines.add(layers.last_release()) for _ in HOSTS]
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: machine.run(RELEASED_INSTALLATION, timeout=LONG_SECONDS), cluster))
     cluster[0].run("mkdir -p .ssh && systemctl enable --now meshcron")
@@ -161,6 +160,9 @@ def test_rolling_upgrade_stops_at_the_first_problem(cluster):
     wait_for(lambda: all(map(voters, cluster)) and "failed" not in leader.run("meshcron members"), "its return", 120)
 
     leader, second, third = order = leader_first(cluster)
+    leader.run("mv /usr/local/bin/python3.15 /root")
+    assert stopped("but /usr/bin/python3 is Python 3.11", order) == []
+    leader.run("mv /root/python3.15 /usr/local/bin")
     second.run("mv /wheels /no-wheels")
     assert stopped(f"the installation failed on {second.name}", order) == [second.name]
     second.run("mv /no-wheels /wheels")

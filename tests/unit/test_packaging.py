@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from meshcron.cli.base import manual
+from meshcron.systemd import EXIT_CONFIGURATION
 
 ROOT = Path(__file__).parents[2]
 DATA_FILES = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["data-files"]
@@ -49,11 +51,40 @@ def test_each_direct_and_indirect_dependency_is_pinned_within_its_range(extra, f
     assert unpinned == [], "run scripts/constraints"
 
 
-@pytest.mark.parametrize("installer", ["scripts/install", "scripts/deb", "scripts/bundle", "conf/Dockerfile"])
+@pytest.mark.parametrize("installer", ["scripts/install", "scripts/embed", "conf/Dockerfile"])
 def test_each_installer_uses_the_pinned_versions(installer: str) -> None:
     """This test only reads the installers' text. The tests in tests/systemd run them."""
     tokens = (ROOT / installer).read_text().replace('"', "").split()
     assert tokens[tokens.index("--constraint") + 1].endswith("/conf/constraints.txt")
+
+
+@pytest.mark.parametrize(
+    ("file", "pattern"),
+    [
+        ("scripts/python", r"^minor=(\d+)"),
+        ("scripts/embed", r"^minor=3\.(\d+)"),
+        ("conf/Dockerfile", r"BASE=python:3\.(\d+)"),
+        ("meshcron/__init__.py", r"version_info < \(3, (\d+)"),
+    ],
+)
+def test_each_installer_has_the_required_python(file: str, pattern: str) -> None:
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"]
+    assert [f">=3.{minor}" for minor in re.findall(pattern, (ROOT / file).read_text(), re.MULTILINE)] == [required]
+
+
+@pytest.mark.parametrize("file", ["setup.py", "meshcron/__init__.py", "meshcron/version.py"])
+def test_the_files_that_run_before_a_refusal_of_an_old_python_have_no_new_syntax(file: str) -> None:
+    """pip asks for the version before it checks `requires-python`, and so does scripts/upgrade-rolling."""
+    ast.parse((ROOT / file).read_text(), feature_version=(3, 9))
+
+
+def test_the_program_refuses_an_old_python_with_an_exit_code_that_ends_restarts() -> None:
+    command = [sys.executable, "-c", "import sys; sys.version_info = (3, 14, 8); import meshcron.cli"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.partition(",")[0]) == (
+        EXIT_CONFIGURATION,
+        "meshcron needs Python 3.15 or newer",
+    )
 
 
 def test_the_wheel_has_every_file_of_the_manual_at_the_place_that_links_expect() -> None:
@@ -85,7 +116,7 @@ def test_each_installer_that_builds_from_a_copy_copies_all_data_files(installer:
 
 @pytest.mark.parametrize(
     "package",
-    ["lib/python3.11/site-packages/meshcron", "python/lib/python3.13/site-packages/meshcron"],
+    ["lib/python3.15/site-packages/meshcron", "python/lib/python3.15/site-packages/meshcron"],
     ids=["virtual environment", "bundle"],
 )
 def test_an_installed_program_finds_its_manual_unless_it_was_deleted(tmp_path: Path, package: str) -> None:

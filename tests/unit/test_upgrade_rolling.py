@@ -23,6 +23,7 @@ cd "$(dirname "$0")"
 if [ ! -e "$host" ]; then echo "ssh: Could not resolve hostname $host" >&2 && exit 255; fi
 case ${*: -1} in
     *scripts/install*) echo "$host" >>installed && if [ -e "$host.after" ]; then mv "$host.after" "$host"; fi ;;
+    *--service*) if [ -e "$host.python" ]; then cat "$host.python" >&2 && exit 1; fi ;;
     *) cat "$host" ;;
 esac
 """
@@ -90,6 +91,14 @@ def test_a_rolling_upgrade_changes_no_machine_if_its_initial_check_finds_a_probl
     done = run(hosts, "a", "b")
     assert (done.returncode, (hosts / "installed").read_text()) == (1, "")
     assert done.stderr.endswith(f"{why}.\nNothing was changed.\n")
+
+
+@pytest.mark.slow
+def test_a_rolling_upgrade_changes_no_machine_if_the_last_one_lacks_python(hosts: Path) -> None:
+    (hosts / "a.python").write_text("meshcron needs Python.\n")
+    done = run(hosts, "b", "a")
+    assert (done.returncode, (hosts / "installed").read_text()) == (1, "")
+    assert done.stderr == "Stopped: the check of a failed: meshcron needs Python.\nNothing was changed.\n"
 
 
 @pytest.mark.slow

@@ -41,7 +41,7 @@ def kernel():
 def build(directory, *extra_layers):
     """Fill a directory with `disk.img` and its SSH key. The disk has the checkout in /src and in /opt/meshcron."""
     product = [layers.sources(directory / "sources"), layers.package(directory / "package")]
-    stack = [*extra_layers, *product, layers.dependencies(), layers.wheels(), layers.debian()]
+    stack = [*extra_layers, *product, layers.dependencies(), *layers.fresh_machine()]
     subprocess.run(["unshare", "--mount", SCRIPT, "disk", directory, ":".join(map(str, stack))], check=True)
     for layer in product:
         shutil.rmtree(layer)

@@ -40,7 +40,7 @@ disk() {
     mkdir -m 755 scratch/{upper,work,root}
     local root=scratch/root
     mount -t overlay overlay -o "lowerdir=$1,upperdir=scratch/upper,workdir=scratch/work" "$root"
-    chroot "$root" sh -c 'python3 -m compileall -q /opt/meshcron/lib/*/site-packages/meshcron' # slow under emulation
+    chroot "$root" sh -c 'cd /opt/meshcron && bin/python -m compileall -q lib/*/site-packages/meshcron' # slow under emulation
     ssh-keygen -q -t ed25519 -N '' -C test -f key
     install -D -m 600 key.pub "$root/root/.ssh/authorized_keys"
     printf 'UsePAM no\nKexAlgorithms curve25519-sha256\n' >"$root/etc/ssh/sshd_config.d/vm.conf"

@@ -16,7 +16,7 @@ not."""
 COMMIT = "date >/root/other && sync /root/other"
 """Makes ext4 commit its journal, as it does every 5 s: new files are on the disk, and their content is not."""
 
-PACKAGES = "/opt/meshcron/lib/python3.11/site-packages"
+PACKAGES = "/opt/meshcron/lib/python3.15/site-packages"
 
 
 def cut_after(home, script):

@@ -125,11 +125,10 @@ def test_local_times_work_where_windows_cannot_convert_them(day: str, monkeypatc
 
 
 @pytest.mark.named
-@pytest.mark.parametrize("python", ["3.11", "3.14"])
 @pytest.mark.parametrize("platform", ["win_amd64", "macosx_14_0_arm64", "macosx_14_0_x86_64"])
-def test_the_dependencies_have_wheels(platform: str, python: str, tmp_path: Path) -> None:
+def test_the_dependencies_have_wheels(platform: str, tmp_path: Path) -> None:
     """pip needs no compiler there. zeroconf has no wheel for Intel Macs, but its compiled part is optional."""
     is_intel_mac = platform.endswith("x86_64")
     wanted = [line for line in layers.requirements() if not (is_intel_mac and line.startswith("zeroconf"))]
-    options = ["--dry-run", "--quiet", "--only-binary", ":all:", "--platform", platform, "--python-version", python]
+    options = ["--dry-run", "--quiet", "--only-binary", ":all:", "--platform", platform]
     subprocess.run([sys.executable, "-m", "pip", "install", *options, "--target", tmp_path, *wanted], check=True)

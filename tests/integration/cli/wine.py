@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.systemd import layers
 
-PYTHON_VERSION = "3.12"
+PYTHON_VERSION = layers.PYTHON
 
 SECONDS = 180
 """The timeout of a command. The first one also creates Wine's directories."""
