@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import R_8034C91
+from tests.systemd import layers
 from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]

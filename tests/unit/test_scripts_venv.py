@@ -91,7 +91,7 @@ def test_a_failed_installation_is_tried_again(machine: Machine) -> None:
 @pytest.mark.parametrize(
     ("errors", "advice"),
     [
-        ("error: subprocess-exited-with-error", "On Debian and Ubuntu:\napt-get install build-essential cmake "),
+        ("error: subprocess-exited-with-error", "Ubuntu, also:\napt-get install build-essential cmake "),
         ("ERROR: Failed building wheel for msgspec", "could not be compiled"),
         ("error: subprocess-exited-with-error\nERROR: No matching distribution found for cffi", "the package index"),
         ("error: subprocess-exited-with-error\n[Errno 28] No space left on device", "The disk of {venv} or of "),
