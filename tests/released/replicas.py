@@ -10,14 +10,14 @@ from pathlib import Path
 
 from meshcron.core import lineage
 from meshcron.core.catalog.state import digest
-from meshcron.core.members import descriptions, outages
+from meshcron.core.members import continuity, descriptions, outages
 from meshcron.formats.protocol import protocol_of
 from meshcron.store.database import read_only
 from meshcron.store.shapes import catalog_columns
 from tests.integration.mesh.real_cluster import RealCluster
 from tests.released.releases import OldAgent
 
-LOCAL_META_KEYS = (descriptions.KEY, outages.KEY, digest.KEY)
+LOCAL_META_KEYS = (continuity.KEY, descriptions.KEY, outages.KEY, digest.KEY)
 """The key prefixes of the `meta` rows that each replica writes by itself."""
 
 ReplicatedTables = dict[str, set[tuple[object, ...]]]

@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.core import events
 from meshcron.domain import commands
-from meshcron.formats.messages import RETIRED, Hello, Wait
+from meshcron.formats.messages import RETIRED
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import ask, led, put, recover, voters_are
@@ -100,14 +100,13 @@ def test_a_machine_that_joined_the_removed_one_does_not_roll_the_cluster_back(ca
     assert_unchanged(world, rest)
 
 
-def test_a_worker_passes_a_generation_on_only_when_it_knows_the_origin() -> None:
+def test_a_worker_does_not_follow_a_generation_on_a_message_alone() -> None:
     world, late = with_late_member()
-    worker, known = world.hosts[3], led(world).agent.known
+    worker = world.hosts[3]
     world.split([late])
     recover(late)
     worker.give(events.HigherGeneration(late.node_id, late.agent.generation))
-    hello = Hello(known.profile(), known.cluster, 0, roster_index=known.roster_index)
-    assert isinstance(worker.agent._handshake.answer(hello, worker.now()), Wait)
+    assert worker.agent.generation == 0
 
 
 def test_machines_follow_the_recovery_of_a_member_that_joined_while_they_were_cut_off() -> None:
@@ -116,6 +115,11 @@ def test_machines_follow_the_recovery_of_a_member_that_joined_while_they_were_cu
     world.split(world.hosts[3:5], [*world.hosts[:3], unknown])
     unknown.start()
     world.run_for(10)
+    for host in world.hosts[:3]:
+        host.crash()
+    world.run_for(3)
     recover(unknown)
     world.heal()
+    for host in world.hosts[:3]:
+        host.start()
     assert all_follow(world, unknown)

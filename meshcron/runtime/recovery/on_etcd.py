@@ -97,7 +97,7 @@ class EtcdRecovery:
 
     def _is_prepared(self, head: Head | None, ours: Held) -> bool:
         begun, claim = marker.recovery(self._data_dir), pending_claim(head)
-        if begun is None or begun.why != "alone" or begun.ledger != self._to:
+        if begun is None or begun.why != "alone" or begun.ledger != self._to or marker.is_retired(self._data_dir):
             return False
         return claim is not None and claim.generation == begun.generation > ours.generation
 
@@ -119,7 +119,8 @@ class EtcdRecovery:
                 "the command with an empty data directory"
             )
         lines = self._check_earlier_prefix(head, ours)
-        generation = self._ask_others(ours, as_member=not is_copy and ours.node_id in ours.names)
+        is_member = not is_copy and ours.node_id in ours.names and not marker.is_retired(self._data_dir)
+        generation = self._ask_others(ours, as_member=is_member)
         rows = []
         if prefix:
             prefix.require_no_leader()

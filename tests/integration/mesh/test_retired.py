@@ -88,13 +88,13 @@ def test_a_removed_machine_replaces_a_cluster_that_is_really_gone(own: RealClust
 
 @pytest.mark.named
 @pytest.mark.both_ledgers
-def test_the_old_machines_follow_the_recovery_of_a_member(own: RealCluster) -> None:
+def test_a_cluster_with_a_leader_stops_a_member_that_was_recovered(own: RealCluster) -> None:
     member = own.followers[0]
     member.stop()
+    own.leader.add("newer")
     recover_unplugged(own, member)
-    member.start()
-    wait_for(lambda: quarantined(own) == set(own.names) - {member.name}, "the end of the old generation")
-    assert member.jobs() == ["old"]
+    assert exit_code_of_start(member) == 1
+    assert (quarantined(own), own.leader.jobs()) == (set(), ["newer", "old"])
 
 
 @pytest.mark.named
