@@ -6,10 +6,14 @@ import shlex
 from contextlib import suppress
 from typing import Any
 
+from meshcron.text import secret_variables
 from meshcron.text.dkron_command import escape_literals, runs_in_background, split
 
 VISIBLE = str.maketrans({"\t": "<tab>", "\n": "<newline>"})
 """How a warning, which is one line of printable text, shows these characters of a command."""
+
+WITH_SHELL = frozenset({"true", "t", "1"})
+WITHOUT_SHELL = frozenset({"false", "f", "0"})
 
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
@@ -35,8 +39,7 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
     if job.get("command") and config.get("command"):  # only meshcron lists both
         return job, []
     command = job.get("command") or config.get("command")
-    shell = job.get("shell") if config.get("shell") in (None, "") else config["shell"]
-    if not isinstance(command, str) or str(shell).lower() not in {"false", "f", "0"}:
+    if not isinstance(command, str) or _shell_word(job, config) not in WITHOUT_SHELL:
         return job, []
     arguments, dropped = split(command)
     if not arguments:
@@ -54,3 +57,22 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
     shown = ran["command"].translate(VISIBLE)
     warning = f'without a shell, Dkron {cause}, so the command is imported as "{shown}". {remedy}'
     return job | (ran if job.get("command") else {"executor_config": config | ran}), [warning]
+
+
+def without_passwords(job: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Take the passwords out of the `env` of a converted job. A job that had some gets `command` and `shell`."""
+    config = job["executor_config"] if isinstance(job.get("executor_config"), dict) else {}
+    if job.get("command") or not all(isinstance(config.get(key), str) for key in ("command", "env")):
+        return job, {}
+    entries = config["env"].split(",")
+    _, passwords = secret_variables.split(dict(entry.split("=", 1) for entry in entries if "=" in entry))
+    shell = _shell_word(job, config)
+    if not passwords or shell not in WITH_SHELL | WITHOUT_SHELL:  # the agent refuses any other word
+        return job, {}
+    rest = {key: value for key, value in config.items() if key not in {"command", "shell"}}
+    rest["env"] = ",".join(entry for entry in entries if entry.partition("=")[0] not in passwords)
+    return job | {"command": config["command"], "shell": shell in WITH_SHELL, "executor_config": rest}, passwords
+
+
+def _shell_word(job: dict[str, Any], config: dict[str, Any]) -> str:
+    return str(job.get("shell") if config.get("shell") in (None, "") else config["shell"]).lower()

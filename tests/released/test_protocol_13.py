@@ -8,12 +8,15 @@ import pytest
 from meshcron.core.catalog.state.notice_queues import Head
 from meshcron.core.members.newer_data import NewerDataRow
 from meshcron.core.members.successor import SuccessorRow
+from meshcron.domain.backups import LastBackup, last_backup
+from meshcron.domain.model import HOST_TAG, Job, Resource
 from meshcron.domain.standalone import Holder
 from meshcron.formats.entries import TakenOver
 from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Excused, Progress
 from meshcron.formats.pending_rows import row_of, value_of
 from meshcron.formats.rows import PendingRow
+from meshcron.service.crontab_lines import LineMark
 
 PENDING = {
     '["progress|3-0-60",3,"progress","3-0-60",0,"",0,7,""]': (
@@ -65,3 +68,14 @@ TAKEOVER = {
 def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
     value = TAKEOVER[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+
+
+def test_the_record_of_the_backups_is_read_and_written_as_it_is_stored():
+    stored = Resource("backup", "last", '{"taken_wall_us":9,"earlier_wall_us":[5,7]}')
+    assert (last_backup([stored]), LastBackup(9, (5, 7)).as_resource()) == (LastBackup(9, (5, 7)), stored)
+
+
+def test_the_mark_of_a_crontab_line_with_passwords_is_computed_as_it_is_stored():
+    env = {"PGUSER": "app", "PGPASSWORD": "efgh"}
+    job = Job(name="a", schedule="0 3 * * *", command="TOKEN=abcd dump", env=env, tags={HOST_TAG: "db1"})
+    assert str(LineMark.of(job)) == "69abf2b62f12.873eb1c7b643@db1"

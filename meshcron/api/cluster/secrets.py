@@ -10,15 +10,17 @@ from msgspec import Meta
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
-from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE, Parameter
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource
 from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.delivery import undelivered
-from meshcron.service.admin.secrets import VALUE_CHARS_MIN, secret_of
+from meshcron.service.actions.imported_secrets import ImportedSecrets
+from meshcron.service.admin.secrets import secret_of
 from meshcron.service.admin.tokens import has_initial_token, refuse_initial_token, revoke_initial_token
 from meshcron.service.schema import fields
-from meshcron.service.schema.json_types import Named, Time, about
+from meshcron.service.schema.json_types import Named, Texts, Time, about
+from meshcron.text.secret_variables import VALUE_CHARS_MIN
 from meshcron.text.times import instant_text
 from meshcron.vault import Vault
 
@@ -40,6 +42,15 @@ class SecretInput(TypedDict):
     value: Annotated[str, Meta(min_length=VALUE_CHARS_MIN, max_length=SECRET_BYTES_MAX)]
 
 
+class PasswordsInput(TypedDict):
+    suffix: Annotated[str, about("Added to the name of a secret that exists with another value.")]
+    variables: Annotated[list[Texts], about("For each job, its variables and their values.")]
+
+
+class SecretNames(TypedDict):
+    names: Annotated[list[Texts], about("For each job, its variables and the names of their secrets.")]
+
+
 class KeyInput(TypedDict):
     key: Annotated[str, about("32 bytes in base64, derived from the new cluster key.")]
 
@@ -58,6 +69,24 @@ class SecretsHandler(Handler):
         for row in rows:
             row["jobs"] = users.get(row["name"], [])
         return self.table(rows)
+
+    @operation(
+        Section.SECRETS,
+        "editor",
+        "Store the passwords of imported jobs",
+        Parameter("dry_run", Annotated[bool, about("Store nothing.")]),
+        body=PasswordsInput,
+    )
+    async def post(self) -> SecretNames:
+        """Never changes an existing secret. A secret with the same name and value is used again."""
+        suffix = fields.line()(self.body().get("suffix"), "suffix")
+        jobs = fields.items(self.body().get("variables"), "variables", fields.texts)
+        async with self.context.secrets.importing:
+            secrets = ImportedSecrets(self.context.secrets, suffix)
+            names = [{name: secrets.name_for(name, value) for name, value in job.items()} for job in jobs]
+            if not self.query.flag("dry_run"):
+                await secrets.store(self.caller, [name for job in names for name in job.values()])
+        return {"names": names}
 
 
 class SecretHandler(Handler):

@@ -14,9 +14,7 @@ from meshcron.service.advice import crontab, exit_codes
 from meshcron.service.advice.remedies import Advice, Edit
 from meshcron.text.cron.crontab import Line
 from meshcron.text.cron.crontab_schedules import Dialect
-from meshcron.text.cron.crontab_shell import text_in
-
-POSIX_SHELL = re.compile(r"(?:.*/)?(?:ba|da|a|k|z)?sh")
+from meshcron.text.cron.crontab_shell import POSIX_SHELL, text_in
 
 LOCK_NAME_CHARS = 30
 """The most characters that the lock file and the machine each contribute to the name of a lock."""

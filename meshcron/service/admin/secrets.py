@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+
 import msgspec
 
 from meshcron.domain.model import Resource, StoredSecret
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.service.admin.resources import Resources
+from meshcron.service.admin.resources import Dependencies, Resources
 from meshcron.service.caller import Caller
-from meshcron.vault import Vault
-
-VALUE_CHARS_MIN = 4
-"""A shorter value appears in many texts by chance, so it cannot be masked in the output of jobs."""
+from meshcron.text.secret_variables import VALUE_CHARS_MIN
+from meshcron.vault import Locked, Vault
 
 
 class Secrets(Resources):
     KIND = "secret"
 
+    def __init__(self, dependencies: Dependencies) -> None:
+        super().__init__(dependencies)
+        self.importing = asyncio.Lock()
+        """Keeps two imports from choosing one name for different values."""
+
     async def put(self, caller: Caller, name: str, value: object, key: str = "") -> Resource:
         """Creates or replaces a secret. Raises InvalidRequest, which never contains the value."""
-        name, text = self.valid_name(name), self._valid_value(value)
+        name, text = self.valid_name(name), self.valid_value(value)
         data_key = await self._keyring.data_key(caller.actor)
         sealed = self._keyring.vault.seal(name, text, data_key.name, data_key.body)
         stored = StoredSecret(sealed, data_key.name, self._wall_clock_us(), caller.actor)
@@ -41,7 +47,16 @@ class Secrets(Resources):
             await self._put(caller, data_key.name, vault.protected_for(data_key.name, data_key.body, other))
         return len(keys), len(keys) - len(ours)
 
-    def _valid_value(self, value: object) -> str:
+    def decrypted(self, resource: Resource) -> str | None:
+        """The value of a secret, only for a comparison. None = this agent cannot decrypt it."""
+        stored = secret_of(resource)
+        if key := self._service.catalog.resources.get(("secret", stored.data_key)):
+            with suppress(Locked):
+                return self._keyring.vault.open(resource.name, stored.sealed, key.name, key.body)
+        return None
+
+    def valid_value(self, value: object) -> str:
+        """Validates a value to store. Raises InvalidRequest, which never contains it."""
         if not isinstance(value, str):
             raise InvalidRequest(
                 "value", "is missing, or is not a string", 'send {"value": "..."}; encode binary data as base64'

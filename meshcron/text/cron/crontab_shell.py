@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 import shlex
 
+POSIX_SHELL = re.compile(r"(?:.*/)?(?:ba|da|a|k|z)?sh")
+
 _QUOTED_ARGUMENT = re.compile(r"""(?>'[^']*'|"'"|[\w@%+=:,./-])++""")
 """One argument that is quoted so that it is the same with and without a shell."""
 

@@ -16,7 +16,9 @@ from meshcron.core.schedule import schedule
 from meshcron.domain.model import Job
 from meshcron.errors import MeshcronError
 from meshcron.service.actions.crontab_import import ImportPlan
-from meshcron.service.schema import bodies
+from meshcron.service.admin.resources import Dependencies
+from meshcron.service.admin.secrets import Secrets
+from meshcron.service.schema import bodies, fields
 from meshcron.text import dkron, dkron_command, ofelia
 from tests.fuzz.target import NOW_US, Target, json_seeds, text_of, text_seeds
 from tests.fuzz.targets.job_samples import COMMANDS, DKRON_SHELL_JOB, HTTP_JOB
@@ -40,9 +42,16 @@ def _job_cache() -> SimpleNamespace:
     return SimpleNamespace(service=service, ahead=ahead)
 
 
+def _secrets() -> Secrets:
+    """The cluster has no secrets, and a plan stores none, so this needs neither keys nor a clock."""
+    checks = {"variable": fields.variable}
+    service = _job_cache().service
+    return Secrets(Dependencies(service=service, keyring=None, job_cache=None, wall_clock_us=None, name_checks=checks))
+
+
 def check_crontab_request(data: bytes) -> bool:
     try:
-        plan = ImportPlan(_job_cache(), bodies.parse_object(data), "agent1", NOW_US)
+        plan = ImportPlan(_job_cache(), _secrets(), bodies.parse_object(data), "agent1", NOW_US)
     except MeshcronError:
         return False
     lines = asyncio.run(plan.lines())

@@ -239,3 +239,26 @@ def test_the_import_keeps_commands_that_dkron_ran_as_written(cluster: Cluster) -
 def test_the_plan_proposes_a_umask_only_for_commands(cluster: Cluster) -> None:
     assert "umask" not in cluster.import_(job("a", executor="http", executor_config=REQUEST), "--dry-run")
     assert "meshcron set JOB --umask 022" in cluster.import_(job("a"), "--dry-run")
+
+
+def test_passwords_in_the_variables_become_secrets(cluster: Cluster) -> None:
+    configs = {
+        "a": {"command": "dump", "env": "A=1,DB_PASS=hunter2"},
+        "b": {"command": "dump $x *", "env": "DB_PASS=hunter2=b"},
+        "c": {"command": "dump | gzip", "shell": "true", "env": "DB_PASS=hunter2=b"},
+        "invalid": {"command": "dump", "env": "DB-PASS=hunter2"},
+    }
+    jobs = [job(name, executor_config=config) for name, config in configs.items()]
+    output = cluster.import_(jobs, "--dry-run", "--json", code=2)
+    assert data(cluster.run("secret", "ls", "--json")) == []
+    output += cluster.import_(jobs, code=2) + cluster.import_(jobs, code=2)
+    assert "a: DB_PASS becomes the secret DB_PASS\n" in output
+    stored = [
+        (each["command"], each.get("shell"), each.get("env"), *each["secrets"]) for each in cluster.jobs().values()
+    ]
+    assert stored == [
+        ("dump", False, {"A": "1"}, "DB_PASS"),
+        ("""export DB_PASS="$DB_PASS_DKRON"; exec dump '$x' '*'""", None, None, "DB_PASS_DKRON"),
+        ('export DB_PASS="$DB_PASS_DKRON"; dump | gzip', None, None, "DB_PASS_DKRON"),
+    ]
+    assert "hunter2" not in output + str(cluster.jobs())

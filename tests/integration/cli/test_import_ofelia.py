@@ -331,3 +331,28 @@ def test_an_imported_job_stands_for_only_one_job_of_one_container(cli, container
     containers({"app": labels(other=DUMP), "db": labels(dump=DUMP, extra=DUMP, kept=DUMP)})
     cli("import", "ofelia", "--yes")
     assert sorted(jobs(cli)) == ["app-other", "db-extra", "db-kept", "nightly"]
+
+
+def test_passwords_become_secrets_and_a_renamed_job_is_still_recognized(cli, containers):  # noqa: F811
+    def dump(password, **more):
+        return DUMP | {"environment": f'["A=1", "PGPASSWORD={password}"]'} | more
+
+    def secrets():
+        return {secret["name"]: secret["jobs"] for secret in data(cli("secret", "ls", "--json"))}
+
+    containers({"db": labels(a=dump("hunter2"), b=dump("hunter22"), c=dump("hunter2", tty="true", command="x y"))})
+    output = cli("import", "ofelia", "--dry-run", "--json", code=2).output
+    assert secrets() == {}
+    output += cli("import", "ofelia", "--yes", code=2).output
+    assert "db-a: PGPASSWORD becomes the secret PGPASSWORD\n" in output
+    assert secrets() == {"PGPASSWORD": ["db-a"], "PGPASSWORD_AGENT1": ["db-b"]}
+    assigning = f'export PGPASSWORD="$PGPASSWORD_AGENT1"; exec {DUMP["command"]}'
+    assert field(cli, "command") == {"db-a": DUMP["command"], "db-b": assigning}
+    assert (field(cli, "shell"), field(cli, "env")["db-b"]) == ({"db-a": False, "db-b": None}, {"A": "1"})
+
+    cli("rename", "db-b", "second")
+    output += cli("import", "ofelia", "--yes", code=2).output
+    assert "db-b: already imported as second" in output
+    cli(*add_commands(output)[-1])
+    assert secrets() == {"PGPASSWORD": ["db-a", "db-c"], "PGPASSWORD_AGENT1": ["second"]}
+    assert "hunter2" not in output + str(jobs(cli))

@@ -56,7 +56,9 @@ def test_an_import_from_all_machines_fails_if_it_cannot_read_every_crontab(cli, 
     agent.will_respond("GET", "/v1/runs/run", Reply(200, executions, {OVER: "true"}))
     agent.will_respond("GET", "/v1/members", Reply(200, [{"Name": "three", "statusText": "failed"}]))
     monkeypatch.setattr(Client, "output", lambda *_: [b"debian UTC\n     /etc/cron.d/private\n"])
+    agent.will_respond("DELETE", "/v1/jobs/exec", Reply(200, {}))
     done = cli("import", "crontab", "--all-agents", "--yes")
+    assert [request.path for request in agent.requests if request.method == "DELETE"] == ["/v1/jobs/exec"]
     assert done.exit_code == 2
     assert "/etc/cron.d/private on one is skipped: only root can read it. Import it there with sudo" in done.stderr
     assert "every crontab on two is skipped: lost: no response" in done.stderr

@@ -86,3 +86,15 @@ def test_the_plan_says_that_exit_codes_count_and_names_a_line_that_would_fail(ad
     html = admin.send("/ui/import", **form).body.decode()
     assert "Try: meshcron set sync-agent1 --concurrency forbid" in html
     assert "a run fails if its exit code is not 0" in html
+
+
+def test_a_password_becomes_a_secret_and_is_not_in_the_plan(admin: Browser, cluster: FakeCluster) -> None:
+    pasted = PASTED | {"crontab": "PGPASSWORD=hunter2\r\n@daily DB_PASS=hunter2 dump"}
+    html = admin.send("/ui/import", **pasted).body.decode()
+    plan = html.partition("</textarea>")[2]
+    assert "PGPASSWORD becomes the secret PGPASSWORD" in plan
+    assert [line for line in plan.splitlines() if "hunter2" in line] == []
+    admin.post("/ui/import", **pasted | dict(HIDDEN.findall(html)) | {"do": "add"})
+    job = cluster.views["dump-agent1"].job
+    assert (job.env, job.command) == (None, 'DB_PASS="$DB_PASS_AGENT1" dump')
+    assert [secret["name"] for secret in admin.get("/v1/secrets").json] == ["DB_PASS_AGENT1", "PGPASSWORD"]
