@@ -11,6 +11,7 @@ from meshcron.core.members.successor import SuccessorRow
 from meshcron.domain.backups import LastBackup, last_backup
 from meshcron.domain.model import HOST_TAG, Job, Resource
 from meshcron.domain.standalone import Holder
+from meshcron.formats.continuity import Beginning, Continuity, Gap, Rival, StoredContinuity
 from meshcron.formats.entries import TakenOver
 from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Excused, Progress
@@ -68,6 +69,15 @@ TAKEOVER = {
 def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
     value = TAKEOVER[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+
+
+def test_the_continuity_record_is_read_and_written_as_it_is_stored():
+    text = '[[[[1,2,3]],[4,5,6],[[true,7,8,"10.0.0.9"]]],10,11]'
+    rival = Rival(is_unclear=True, found_wall_us=7, generation=8, host="10.0.0.9")
+    gap = Gap(from_cluster_us=1, until_cluster_us=2, offset_us=3)
+    beginning = Beginning(generation=4, cluster_us=5, data_cluster_us=6)
+    value = StoredContinuity(Continuity((gap,), beginning, (rival,)), led_cluster_us=10, offset_us=11)
+    assert (msgspec.json.decode(text, type=StoredContinuity), msgspec.json.encode(value).decode()) == (value, text)
 
 
 def test_the_record_of_the_backups_is_read_and_written_as_it_is_stored():

@@ -7,6 +7,7 @@ meet. A cluster that had none must follow, without an alarm.
 from __future__ import annotations
 
 import random
+from collections import Counter
 
 from meshcron.domain.constants import SECOND_US
 from tests.simulation.cluster import Cluster, NetworkFaults, seeded_rng
@@ -14,19 +15,22 @@ from tests.simulation.host import Host
 from tests.simulation.restore_scenes import Site
 from tests.simulation.scenes import led, recover
 
+RESTORES_EVERY = 5
+"""One in this many cluster seeds includes such a seed."""
+
 MEET_SECONDS = 90
 
 KINDS = {
-    (False, True): "restore beside a live cluster",
-    (False, False): "restore after a loss",
-    (True, True): "recovery beside a live cluster",
-    (True, False): "recovery after a loss",
+    (False, True): "restores: a live cluster refused a backup",
+    (False, False): "restores: a lost cluster followed a backup",
+    (True, True): "restores: a live cluster refused a recovered member",
+    (True, False): "restores: a lost cluster followed a recovered member",
 }
 """The kinds of seeds, by whether a member is recovered, and whether its cluster has a leader."""
 
 
-def run_restore_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
-    """Run and check one seed. `happened` counts its kind."""
+def run_restore_seed(seed: int, outcomes: Counter[str], *, on_etcd: bool = False) -> Cluster:
+    """Run and check one seed. `outcomes` counts its kind."""
     rng = seeded_rng(seed, "restore")
     site = Site(seed, rng.choice((1, 2, 3, 3, 4)), rng.choice((0, 0, 1)), on_etcd=on_etcd)
     world = site.world
@@ -37,7 +41,7 @@ def run_restore_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
     followers = [host for host in site.old if host.can_vote and host is not led(world)]
     member = rng.choice(followers) if followers and rng.random() < 0.4 else None
     is_live = rng.random() < 0.6
-    world.happened[KINDS[member is not None, is_live]] += 1
+    outcomes[KINDS[member is not None, is_live]] += 1
     (_beside_live_cluster if is_live else _after_loss)(site, member, rng)
     return world
 

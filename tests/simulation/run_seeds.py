@@ -21,6 +21,7 @@ from tests.simulation import (
     combinations,
     health_seeds,
     network_seeds,
+    restore_seeds,
     rollback_seeds,
     room_seeds,
     test_seeds,
@@ -46,13 +47,31 @@ def run_cluster_seed(seed: int, outcomes: Counter[str], *, on_etcd: bool) -> int
         events += room_seeds.run_room_seed(seed // room_seeds.ROOMS_EVERY, on_etcd=on_etcd).events
     if seed % rollback_seeds.ROLLBACKS_EVERY == 0 and not on_etcd:
         events += rollback_seeds.run_rollback_seed(seed // rollback_seeds.ROLLBACKS_EVERY, outcomes).events
+    if seed % restore_seeds.RESTORES_EVERY == 1:
+        events += restore_seeds.run_restore_seed(seed // restore_seeds.RESTORES_EVERY, outcomes, on_etcd=on_etcd).events
     return events
+
+
+def run_wanted_seed(seed: int, wanted: argparse.Namespace, outcomes: Counter[str]) -> int:
+    """Run a seed of a cluster, of the kind that the options select. Returns the number of events."""
+    on_etcd = wanted.ledger == "etcd"
+    if wanted.errors:
+        return cluster_seeds.run_error_seed(seed, on_etcd=on_etcd).events
+    if wanted.networks:
+        return network_seeds.run_network_seed(seed, on_etcd=on_etcd).events
+    if wanted.rooms:
+        return room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
+    if wanted.restores:
+        return restore_seeds.run_restore_seed(seed, outcomes, on_etcd=on_etcd).events
+    if wanted.rollbacks:
+        return rollback_seeds.run_rollback_seed(seed, outcomes).events
+    return run_cluster_seed(seed, outcomes, on_etcd=on_etcd)
 
 
 def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[list[tuple[int, str]], int, Counter[str]]:
     """Run `count` seeds. Returns the failures (a line each; for one seed, its traceback), the event count, and how
-    often each outcome of a rollback occurred."""
-    on_etcd, whole = wanted.ledger == "etcd", wanted.count == 1
+    often each outcome of a rollback or a restore occurred."""
+    whole = wanted.count == 1
     failed: list[tuple[int, str]] = []
     events, outcomes = 0, Counter[str]()
     for seed in range(first, first + count):
@@ -65,16 +84,8 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
             elif wanted.stories:
                 if report := stories.failure_of(seed, with_record=whole):
                     failed.append((seed, f"its shrunk story is\n{report}\n"))
-            elif wanted.errors:
-                events += cluster_seeds.run_error_seed(seed, on_etcd=on_etcd).events
-            elif wanted.networks:
-                events += network_seeds.run_network_seed(seed, on_etcd=on_etcd).events
-            elif wanted.rooms:
-                events += room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
-            elif wanted.rollbacks:
-                events += rollback_seeds.run_rollback_seed(seed, outcomes).events
             else:
-                events += run_cluster_seed(seed, outcomes, on_etcd=on_etcd)
+                events += run_wanted_seed(seed, wanted, outcomes)
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))
@@ -96,6 +107,7 @@ def main() -> int:
     kinds.add_argument("--errors", action="store_true")
     kinds.add_argument("--networks", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
+    kinds.add_argument("--restores", action="store_true")
     kinds.add_argument("--rollbacks", action="store_true")
     kinds.add_argument("--stories", action="store_true")
     kinds.add_argument("--healing", action="store_true")
@@ -103,7 +115,7 @@ def main() -> int:
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    kind_names = "alone", "errors", "networks", "rooms", "rollbacks", "stories", "healing"
+    kind_names = "alone", "errors", "networks", "rooms", "restores", "rollbacks", "stories", "healing"
     options = [f"--{kind}" for kind in kind_names if getattr(wanted, kind)]
     if on_etcd and (wanted.alone or wanted.rollbacks or wanted.stories):
         parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from meshcron.core import effects
@@ -42,14 +44,16 @@ def restart(site, how, seconds=20):
 
 @pytest.mark.parametrize("on_etcd", [False, True])
 def test_random_restores_lose_no_acknowledged_write(on_etcd):
-    kinds = {kind for seed in range(8) for kind in run_restore_seed(seed, on_etcd=on_etcd).happened}
-    assert kinds >= set(KINDS.values())
+    outcomes = Counter[str]()
+    for seed in range(8):
+        run_restore_seed(seed, outcomes, on_etcd=on_etcd)
+    assert outcomes.keys() == set(KINDS.values())
 
 
 def test_the_seeds_notice_an_agent_that_follows_every_restore():
     always_off = changed("meshcron.core.members.continuity.ContinuityRecord.had_leader", lambda *_: False)
     with always_off, pytest.raises(AssertionError, match="50: "):
-        run_restore_seed(3)
+        run_restore_seed(3, Counter())
 
 
 @pytest.mark.parametrize("replicas", [1, 3])

@@ -50,6 +50,7 @@ class Rivals:
         self._node_id = shared.settings.node_id
         self._fencing = shared.runner.fencing
         self._known = shared.known
+        self._successor = shared.successor
         self._record = shared.continuity
         self._leadership = leadership
         self._asked_boot_us = -ASK_EVERY_US
@@ -97,7 +98,8 @@ class Rivals:
         rival = self._record.rival(generation)
         if (rival is not None and not rival.is_unclear) or self._began_on_removed(origin):
             return True
-        if origin is not None and origin.is_takeover and origin.generation == self._fencing.fence.generation:
+        is_takeover = origin is not None and origin.is_takeover and origin.generation == self._fencing.fence.generation
+        if is_takeover or self._successor.yielded_to:
             return False  # this cluster's only voter was rolled back, so the data here is the older one
         if age is None:
             return False if self._record.unled_us(now) >= ELECTION_US else None
