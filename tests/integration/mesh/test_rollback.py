@@ -40,7 +40,10 @@ EFFECTS = (
     "may have repeated some. second has kept the newer data"
 )
 
-VOTER_MAIL = f'{LOST}.\n\n  {EFFECTS}.\n  Try: run "meshcron status" on second, which prints the command that brings it back{END}'
+VOTER_MAIL = (
+    f'{LOST}.\n\n  {EFFECTS}.\n  Try: run "meshcron status" on second, which prints the command that brings it '
+    f"back{END}"
+)
 
 REPLICA_MAIL = (
     f"{LOST}.\n\n  {CAUSE}. second has kept the newer data, until TIME UTC, and runs only standalone jobs until you "
