@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 import cProfile
-import sys
 from collections.abc import Callable
 
-import pytest
-
 BUDGETS = {
-    "a run in the core": 1436,
+    "a run in the core": 1413,
     "a queued run in the core, each second": 3,
-    "a GET of a job": 367,
-    "a POST of a job": 1907,
-    "a listed job": 75,
-    "a job of a first list": 78,
-    "a job of a repeated list": 36,
+    "a GET of a job": 377,
+    "a POST of a job": 1914,
+    "a listed job": 78,
+    "a job of a first list": 82,
+    "a job of a repeated list": 37,
     "a queued run of a listed job": 25,
 }
 """The most calls that each of these may cost. A commit that raises a budget says why (tests/README.md#budgets)."""
-
-has_budget = pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the budgets count the calls of Python 3.11")
 
 
 def calls_in(profile: cProfile.Profile) -> int:

@@ -2,11 +2,12 @@
 
 Only the calls that meshcron's code makes count. Those within Tornado and asyncio depend on the timing of the socket.
 For the same reason, a list is built without pauses. Every queued run is late at once, which is the costly case.
+cProfile does not fit, because it also counts the calls of other threads.
 """
 
 from __future__ import annotations
 
-import cProfile
+import sys
 from pathlib import Path
 
 from tornado.http1connection import HTTP1Connection
@@ -17,20 +18,24 @@ from tests.short_timers import override
 
 PACKAGE = f"{Path(pacing.__file__).parent}/"
 
-profile = cProfile.Profile()
+callers = []
 parse_headers, finish = HTTP1Connection._parse_headers, HTTP1Connection.finish
 
 
+def note_caller(frame, event, _):
+    if caller := frame if event == "c_call" else event == "call" and frame.f_back:
+        callers.append(caller.f_code.co_filename)
+
+
 def start_counting(connection, data):
-    profile.clear()
-    profile.enable()
+    callers.clear()
+    sys.setprofile(note_caller)
     return parse_headers(connection, data)
 
 
 def stop_counting(connection):
-    profile.disable()
-    own = (one for one in profile.getstats() if getattr(one.code, "co_filename", "").startswith(PACKAGE))
-    calls, request = sum(callee.callcount for one in own for callee in one.calls or ()), connection._request_start_line
+    sys.setprofile(None)
+    calls, request = sum(file.startswith(PACKAGE) for file in callers), connection._request_start_line
     print(f"calls of {request.method} {request.path}: {calls}", flush=True)
     finish(connection)
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.calls import assert_within_budget, has_budget
+from tests.calls import assert_within_budget
 from tests.integration.agent.real_agent import RealAgent, wait_for
 
 pytestmark = pytest.mark.slow
@@ -53,7 +53,6 @@ def add_and_run(agent, numbers):
         assert agent.call("POST", f"/v1/jobs/job-{number}/run?wait=20")["status"] == "success"
 
 
-@has_budget
 def test_reading_and_listing_jobs_stay_within_their_budgets(counting):
     """With `?pretty`, a list renders every job. Otherwise a repeated list takes them from the cache."""
     paths = {"a listed job": "/v1/jobs?pretty", "a job of a repeated list": "/v1/jobs"}
@@ -65,7 +64,6 @@ def test_reading_and_listing_jobs_stay_within_their_budgets(counting):
         assert_within_budget(budget, (calls_of_get(counting, path) - with_one_job[budget]) / 40)
 
 
-@has_budget
 def test_a_first_list_stays_within_its_budget(counting):
     """Each job is on only one page, so none comes from the cache."""
     add_and_run(counting, range(41))
@@ -74,7 +72,6 @@ def test_a_first_list_stays_within_its_budget(counting):
     assert_within_budget("a job of a first list", (with_nine_jobs - with_one_job) / 8)
 
 
-@has_budget
 def test_creating_a_job_stays_within_its_budget(counting):
     """The count includes the core's calls for the commit, but not those of the thread that writes to the disk."""
     job = {"schedule": "@every 24h", "command": "/usr/bin/uptime", "owner": "Ops team"}
@@ -82,7 +79,6 @@ def test_creating_a_job_stays_within_its_budget(counting):
     assert_within_budget("a POST of a job", fewest_calls(counting, requests))
 
 
-@has_budget
 def test_listing_a_job_with_a_backlog_stays_within_its_budget(counting):
     add_and_run(counting, range(1))
     counting.add("blocker", f"while kill -0 {counting.process.pid}; do sleep 0.2; done")
