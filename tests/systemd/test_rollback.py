@@ -160,7 +160,7 @@ def test_after_a_rotated_key_the_old_voter_rejoins_with_an_invitation(machines):
     first.roll_back()
     first.boot()
     wait_for(lambda: rollback_mails(machines), "the mail", 60)
-    wait_for(lambda: "meshcron join CODE" in words_of(first, "meshcron doctor"), "the advice", 60)
+    wait_for(lambda: "meshcron join -" in words_of(first, "meshcron doctor"), "the advice", 60)
     first.run(f"meshcron join {invite(second)}")
     wait_until_both_are_online(first, second)
     assert "newer" in first.run("meshcron run newer --wait")

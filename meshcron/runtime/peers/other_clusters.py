@@ -49,7 +49,7 @@ class OtherClusters:
             return ""
         return (
             f"another cluster is on this network (at {strangers[0]}), and this agent is alone in its own. To join the "
-            'other one, run "meshcron invite" there and "meshcron join CODE" here. '
+            'other one, run "meshcron invite" there and "meshcron join -" here. '
             f"Or put its key into {self._key_from} and start this agent again; {SHOW_KEY}"
         )
 

@@ -15,7 +15,7 @@ from meshcron.runtime.recovery.old_cluster import identify
 from meshcron.text.values import Address, is_loopback
 
 REMEDY = (
-    'on the clone only, stop the agent, delete its data directory, and run "meshcron join CODE" with a code from '
+    'on the clone only, stop the agent, delete its data directory, and run "meshcron join -" with a code from '
     '"meshcron invite" on the original'
 )
 

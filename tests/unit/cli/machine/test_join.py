@@ -63,5 +63,5 @@ def test_waiting_for_the_service_of_a_removed_machine_ends_at_once_with_the_reme
     monkeypatch.setattr(service, "running", lambda: True)
     monkeypatch.setattr(service, "client", lambda: None)
     monkeypatch.setattr(service, "why_not_ready", lambda _: f"this agent is no longer a member: {REMOVED}")
-    with pytest.raises(Failure, match=r'was removed from its cluster.*"meshcron join CODE"'):
+    with pytest.raises(Failure, match=r'was removed from its cluster.*"meshcron join -"'):
         service.wait_until_ready(report=pytest.fail)
