@@ -24,11 +24,12 @@ def test_each_installed_script_has_an_example_that_works(agent: RealAgent, tmp_p
     for script in scripts:
         shutil.copy(script, tmp_path / directory)
     (tmp_path / "meshcron.token").write_text(agent.token)
+    (tmp_path / "meshcron.pem").touch()
     examples = "".join(re.findall(r"(?ms)^```bash\n(.*?)^```", (ROOT / "docs/scripts.md").read_text()))
     assert {script.name for script in scripts} <= {line.split()[0] for line in examples.splitlines()}
 
     done = subprocess.run(
-        ["bash", "-ec", examples.replace("/opt/meshcron", str(tmp_path)).replace("http://db1:8080", agent.url)],
+        ["bash", "-ec", re.sub(r"(?<=MESHCRON_URL=)\S+", agent.url, examples).replace("/opt/meshcron", str(tmp_path))],
         env=environment(HOME=str(tmp_path), MESHCRON_DATA_DIR=str(agent.directory)),
         capture_output=True,
         text=True,
