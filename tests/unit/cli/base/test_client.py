@@ -394,7 +394,7 @@ def test_a_tls_handshake_timeout_suggests_the_http_url(monkeypatch: pytest.Monke
             Client(ApiAccess(f"https://{where}", "")).get("/v1/")
     assert str(failure.value) == (
         f"the server at {where} did not complete a TLS handshake within 0.2 s; "
-        f"if it is an agent without tls_cert, use --url http://{where}"
+        f"if it serves only plain HTTP, use --url http://{where}"
     )
     assert failure.value.exit_code == 4
 
