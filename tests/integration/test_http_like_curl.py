@@ -219,6 +219,8 @@ def ask_for_certificate_late(listener, tls):
 def test_a_server_can_ask_for_the_client_certificate_after_the_handshake(post, tls, identity, has_certificate):
     """A client without a certificate, such as a webhook, says so, and the server decides."""
     tls.minimum_version, tls.verify_mode, tls.post_handshake_auth = ssl.TLSVersion.TLSv1_3, ssl.CERT_OPTIONAL, True
+    # After an error, OpenSSL withholds the certificate. So the client may close without notice, and gets no tickets.
+    tls.options, tls.num_tickets = tls.options | ssl.OP_IGNORE_UNEXPECTED_EOF, 0
     tls.load_verify_locations(identity[0])
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as server:
         listener.settimeout(WAIT_SECONDS)
