@@ -24,7 +24,7 @@ TRIAL_SECONDS_MAX = 60.0
 RETRY_SECONDS_MAX = 3600.0
 
 INTERPRETER = Path(sys.executable).resolve()
-"""The file that this process was started from, such as /usr/bin/python3.11. A security update keeps its name."""
+"""The file that this process was started from, such as /usr/bin/python3.15. A security update keeps its name."""
 
 
 async def watch_python(restart: Callable[[], None]) -> None:

@@ -152,16 +152,6 @@ def test_take_over_preserves_the_extended_attributes_of_the_crontab(machine: Mac
     assert os.getxattr(machine.file, "user.label") == b"system_cron_spool_t"
 
 
-def test_a_crontab_is_rewritten_by_a_python_without_extended_attributes(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Python 3.11 on musl lacks these functions."""
-    for name in ("listxattr", "getxattr", "setxattr"):
-        monkeypatch.delattr(os, name)
-    give_back(machine)
-    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
-
-
 def test_system_take_over_skips_crontabs_that_belong_to_a_package(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,9 +35,8 @@ class Agent:
         return read_certificate(self.directory / "tls.pem")
 
     def handshake(self, ca: str, name: str = "db1", address: str = "198.51.100.1") -> bytes:
-        """Connect with the default flags of Python 3.13, and return the certificate."""
+        """Connect with Python's default flags, and return the certificate."""
         context = ssl.create_default_context(cadata=ca)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
         there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
         client = context.wrap_bio(back, there, server_hostname=name)
         server = self.own.context(address).wrap_bio(there, back, server_side=True)
