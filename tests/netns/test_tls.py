@@ -105,6 +105,8 @@ def test_plain_http_from_another_machine_is_refused_except_for_probes_pings_and_
 def test_one_file_makes_all_clients_trust_the_agent_and_they_send_nothing_in_clear_text(site: Site) -> None:
     site.agent.start()
     site.trust()
+    link = site.run("server", *MESHCRON, "ui", "--no-open")
+    assert (link.stdout[:8], "meshcron certificate" in link.stderr) == ("https://", True)
     with site.capture() as packets:
         for done in site.clients(PLAIN):
             assert (done.returncode > 0, f"use {SECURE}" in done.stderr) == (True, True)
@@ -113,6 +115,9 @@ def test_one_file_makes_all_clients_trust_the_agent_and_they_send_nothing_in_cle
             assert (done.returncode > 0, "MESHCRON_CA_FILE" in done.stderr) == (True, True)
         assert [done.returncode for done in site.clients(f"{SERVER}:8080", MESHCRON_CA_FILE=str(site.ca))] == [0, 0]
     assert b"tls_required" in packets
+    for command, url, remedy in (("ui", PLAIN, SECURE), ("doctor", PLAIN, SECURE), ("doctor", SECURE, "CA_FILE")):
+        done = site.run("client", *MESHCRON, command, MESHCRON_URL=url)
+        assert remedy in done.stdout + done.stderr
     assert [text for text in (site.agent.token, "confidential") if text.encode() in packets + encrypted] == []
     assert "PRIVATE" not in site.ca.read_text()
 

@@ -17,7 +17,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_ALLOWED, ApiFailure, Failure
-from meshcron.cli.base.local import LOOPBACK_HOSTS
+from meshcron.cli.base.local import LOOPBACK_HOSTS, AgentRecord
 from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.constants import ROLES
@@ -66,10 +66,19 @@ def ui(
     else:
         response = _link(client)
         direct = client.endpoint.url + response["path"]
-        page = response.get("page_url") if client.local_agent(client.endpoint.url) else None
+        agent = client.local_agent(client.endpoint.url)
+        page = response.get("page_url") if agent else None
         url = page + response["path"] if page else direct
         value = {"url": url, "valid_seconds": response["valid_seconds"]}
         screen.result(value, lambda: _show_link(screen, url, direct, opens))
+        if agent and _has_own_certificate(agent, url):
+            screen.hint('If the browser warns about the certificate, "meshcron certificate" prints its fingerprint.')
+
+
+def _has_own_certificate(agent: AgentRecord, url: str) -> bool:
+    """Whether a link leads to the agent's own certificate, instead of `tls_cert` or that of a proxy."""
+    link = urlsplit(url)
+    return link.scheme == "https" and link.port == urlsplit(agent.url).port and not agent.tls_sha256
 
 
 def _link(client: Client) -> Any:
