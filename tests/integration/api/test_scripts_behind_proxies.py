@@ -162,6 +162,11 @@ def test_plain_http_to_a_tunnel_does_not_give_the_token_to_a_proxy(agent, dead_p
     assert (done.returncode, done.stderr) == (0, "")
 
 
+def test_https_to_an_agent_without_tls_names_the_remedy(agent):
+    done = run("job-list", MESHCRON_DATA_DIR="/nonexistent", MESHCRON_URL=agent.url.replace("http", "https"))
+    assert (done.returncode, "begin MESHCRON_URL with http://" in done.stderr) == (35, True)
+
+
 def test_another_address_is_reached_through_the_proxy(remote, dead_proxy):
     done = run("job-list", **remote, https_proxy=dead_proxy)
     assert done.returncode == 7

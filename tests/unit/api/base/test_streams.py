@@ -1,4 +1,4 @@
-"""A client that uses the wrong protocol for a port, HTTP or HTTPS, gets an explanatory error."""
+"""How a port handles HTTP, HTTPS, and clients that send neither."""
 
 from __future__ import annotations
 
@@ -77,3 +77,34 @@ def test_a_port_with_tls_also_serves_plain_http_to_loopback(
         connection.close()
     finally:
         asyncio.run_coroutine_threadsafe(close(), loop).result(20)
+
+
+def test_a_silent_connection_to_a_port_with_tls_counts_until_it_is_served_or_closed(
+    cluster: FakeCluster, settings: ApiSettings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshcron.api.server.DEFER_SECONDS", 0)
+
+    async def check() -> None:
+        app = make_app(cluster.service(), settings, wall_clock_us=lambda: 0, monotonic=lambda: 0.0)
+        server = serve(app, "127.0.0.1", 0, lambda _: None)
+
+        async def until_open(count: int) -> None:
+            while server._connection_limit.connections != count:  # noqa: ASYNC110 - the count has no event
+                await asyncio.sleep(0.01)
+
+        late, scan, last = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(3)]
+        await until_open(3)
+        late[1].write(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        assert parse_response(await late[0].read()).status == 200
+        scan[1].close()
+        await until_open(1)
+
+        monkeypatch.setattr("meshcron.api.server.IDLE_SECONDS", 0.01)
+        idle = await asyncio.open_connection("127.0.0.1", server.port)
+        assert await idle[0].read() == b""
+        server.stop()
+        assert (await last[0].read(), server._connection_limit.connections) == (b"", 0)
+        for _, writer in (late, last, idle):
+            writer.close()
+
+    asyncio.run(asyncio.wait_for(check(), 20))
