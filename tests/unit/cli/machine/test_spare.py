@@ -2,8 +2,11 @@
 
 import errno
 import os
+import re
 import subprocess
 import sys
+from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +14,15 @@ import pytest
 from meshcron import spare_python
 from meshcron.cli.machine import install, layout, spare
 
-needs_system_python = pytest.mark.skipif(not spare.is_needed(), reason="needs the distribution's Python")
+
+def with_own_libraries(find_linking, files):
+    """Add the libraries that a Python such as conda-forge's keeps in its prefix, where a distribution's has none."""
+    linking = find_linking([file for file in files if "mypy" not in str(file)])  # it has hundreds of extension modules
+    modules = Path(os.__file__).with_name("lib-dynload").glob("*.so")
+    listed = subprocess.run(["ldd", sys.executable, *modules], capture_output=True, text=True, check=False).stdout
+    found = map(Path, re.findall(r" => (/.+) \(0x", listed))
+    own = {path.name: path for path in found if path.resolve().is_relative_to(Path(sys.base_prefix).resolve())}
+    return linking._replace(libraries=set(({path.name: path for path in linking.libraries} | own).values()))
 
 
 @pytest.fixture
@@ -22,8 +33,7 @@ def home(tmp_path, monkeypatch):
     monkeypatch.setattr(spare_python, "PROGRAM", home / "bin/python")
     monkeypatch.setattr(spare, "is_needed", lambda: True)
     monkeypatch.setattr(spare, "sync_file_system", lambda _: None)
-    find_linking = spare._find_linking  # mypy has hundreds of extension modules
-    monkeypatch.setattr(spare, "_find_linking", lambda files: find_linking([f for f in files if "mypy" not in str(f)]))
+    monkeypatch.setattr(spare, "_find_linking", partial(with_own_libraries, spare._find_linking))
     return home
 
 
@@ -34,7 +44,6 @@ def warnings_of_install():
 
 
 @pytest.mark.expensive
-@needs_system_python
 def test_the_copy_runs_the_packages_of_the_environment_and_only_its_owner_can_write_to_it(home):
     umask = os.umask(0)
     try:
@@ -48,12 +57,11 @@ def test_the_copy_runs_the_packages_of_the_environment_and_only_its_owner_can_wr
 
 
 @pytest.mark.expensive
-@needs_system_python
 def test_a_copy_that_does_not_work_is_discarded(home, monkeypatch):
     unused = spare._UNUSED
     monkeypatch.setattr(spare, "_UNUSED", lambda directory, names: unused(directory, names) | {"sqlite3"})
     [warning] = warnings_of_install()
-    assert "No module named 'sqlite3'" in warning
+    assert "module 'sqlite3' was not found" in warning
     assert list(home.parent.iterdir()) == []
 
 
