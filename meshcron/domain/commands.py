@@ -143,6 +143,15 @@ class RenewDevice(Struct, frozen=True, tag="renew_device"):
     """Always empty: a daily record of each device would fill the audit log."""
 
 
+class EndSession(Struct, frozen=True, tag="end_session"):
+    """End a session of the web UI on all agents."""
+
+    token_sha256: str
+    id: str
+    signed_in_wall_us: int
+    actor: str = ""
+
+
 class RevokeToken(Struct, frozen=True, tag="revoke_token"):
     id: str
     actor: str = ""
@@ -232,6 +241,7 @@ Command = (
     | ClearHistory
     | PutToken
     | RenewDevice
+    | EndSession
     | RevokeToken
     | PutResource
     | DeleteResource

@@ -13,6 +13,7 @@ from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
 from tests.released.releases import LAST_RELEASE, OldAgent
 from tests.released.replicas import assert_no_replica_diverged
+from tests.unit.web.conftest import Browser
 
 SOAK_SECONDS = int(os.environ.get("MESHCRON_SOAK_SECONDS", "600"))
 
@@ -67,6 +68,16 @@ def pause_through_each_agent(cluster: RealCluster) -> None:
         assert agent.mesh["protocol"] == LAST_RELEASE.protocol, agent.name
 
 
+def sign_out_through_each_current_agent(cluster: RealCluster) -> None:
+    """The old agent could not apply a sign-out, so the page must not claim one."""
+    for agent in (cluster["two"], cluster["three"]):
+        browser = Browser(agent.client.port)
+        browser.get(agent.call("POST", "/v1/login-links")["path"])
+        response = browser.send("/ui/logout", form_on="/ui/jobs")
+        assert (response.status, browser.cookie) == (503, "")
+        assert b"Signed out only in this browser" in response.body
+
+
 def tag_the_old_agent(cluster: RealCluster, label: str) -> None:
     done = meshcron("tag", "old", f"zone={label}", "--data-dir", cluster["two"].directory)
     assert done.returncode == 0, done
@@ -100,6 +111,7 @@ def test_old_and_new_agents_work_as_one_cluster_under_either_leader(mixed: RealC
     write_through_each_agent(mixed, "old-leader")
     pause_through_each_agent(mixed)
     tag_the_old_agent(mixed, "old-leader")
+    sign_out_through_each_current_agent(mixed)
     watch = Watch(mixed, "mixed")
     watch.begin()
     restart(mixed, watch, "old")
@@ -107,6 +119,7 @@ def test_old_and_new_agents_work_as_one_cluster_under_either_leader(mixed: RealC
     watch.end()
     pause_through_each_agent(mixed)
     tag_the_old_agent(mixed, "new-leader")
+    sign_out_through_each_current_agent(mixed)
     back_up_through_each_build(mixed)
     assert_no_replica_diverged(mixed)
 

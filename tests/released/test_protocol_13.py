@@ -6,13 +6,14 @@ import msgspec
 import pytest
 
 from meshcron.core.catalog.state.notice_queues import Head
+from meshcron.core.catalog.state.sign_outs import TokenSignOuts
 from meshcron.core.members.newer_data import NewerDataRow
 from meshcron.core.members.successor import SuccessorRow
 from meshcron.domain.backups import LastBackup, last_backup
 from meshcron.domain.model import HOST_TAG, Job, Resource
 from meshcron.domain.standalone import Holder
 from meshcron.formats.continuity import Beginning, Continuity, Gap, Rival, StoredContinuity
-from meshcron.formats.entries import TakenOver
+from meshcron.formats.entries import SignOut, TakenOver
 from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Excused, Progress
 from meshcron.formats.pending_rows import row_of, value_of
@@ -34,6 +35,7 @@ PENDING = {
 }
 
 META = {
+    '[{"ab":7},5]': TokenSignOuts({"ab": 7}, until_wall_us=5),
     '{"receiver":"ops","given_up":22,"dropped_us":9}': Head(receiver="ops", given_up=22, dropped_us=9),
     '{"uid":3,"member":2,"node_id":"ab","name":"web","stage":"leaving","since_wall_us":5,"first_wall_us":8,'
     '"has_stopped":true}': Holder(3, 2, "ab", "web", "leaving", 5, first_wall_us=8, has_stopped=True),
@@ -47,7 +49,7 @@ def test_a_pending_row_is_read_and_written_as_it_is_stored(columns):
     assert (value_of(row), row_of(value)) == (value, row)
 
 
-@pytest.mark.parametrize("text", META, ids=["notification queue", "holder"])
+@pytest.mark.parametrize("text", META, ids=["sign-outs", "notification queue", "holder"])
 def test_a_meta_row_is_read_and_written_as_it_is_stored(text):
     value = META[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
@@ -69,6 +71,11 @@ TAKEOVER = {
 def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
     value = TAKEOVER[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+
+
+def test_a_sign_out_is_read_and_written_as_it_is_logged():
+    text, entry = '{"type":"sign_out","token_sha256":"ab","id":"cd","signed_in_wall_us":7}', SignOut("ab", "cd", 7)
+    assert (msgspec.json.decode(text, type=SignOut), msgspec.json.encode(entry).decode()) == (entry, text)
 
 
 def test_the_continuity_record_is_read_and_written_as_it_is_stored():

@@ -15,6 +15,16 @@ def token_hash(secret: str) -> str:
     return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
 
 
+def sign_in_key(sign_in: str) -> str:
+    """The idempotency key with which a sign-in to the web UI gets its only device."""
+    return token_hash(f"device {sign_in}")[:32]
+
+
+def session_id(sign_in: str) -> str:
+    """The ID of the session of a sign-in, and of its device."""
+    return sign_in_key(sign_in)[:16]
+
+
 def new_secret() -> str:
     """A token secret that needs no quoting in a URL or a shell."""
     return f"mc_{secrets.token_urlsafe(SECRET_BYTES)}"

@@ -277,6 +277,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
     ],
     entries.JobRename: [entries.JobRename(INSTANT, INSTANT, NAME, CALL, ONCE)],
     entries.TokenPut: [entries.TokenPut(replace(TOKEN, name=NAME), CALL, ONCE)],
+    entries.SignOut: [entries.SignOut("e" * 64, "f" * 16, INSTANT)],
     entries.DeviceRenew: [entries.DeviceRenew("f" * 16, INSTANT)],
     entries.TokenRevoke: [entries.TokenRevoke(WORST * HEADER_BYTES_MAX, CALL, ONCE)],
     entries.ResourcePut: [entries.ResourcePut(Resource("calendar", NAME, '"' * RESOURCE_BYTES_MAX), CALL, ONCE)],

@@ -23,7 +23,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def authenticator(cluster: FakeCluster, settings: ApiSettings = SETTINGS) -> Authenticator:
-    return Authenticator(settings, cluster.token_by_hash, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds)
+    return Authenticator(settings, cluster, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds)
 
 
 def basic(user: str, password: str) -> str:
@@ -176,7 +176,8 @@ def test_token_hashes_are_compared_in_constant_time(monkeypatch: pytest.MonkeyPa
     assert authenticator(cluster).admit(f"Bearer {SECRETS['viewer']}", LOOPBACK).role == "viewer"
     assert compared == [(token_hash(SECRETS["viewer"]),) * 2]
     # Because of this comparison, a lookup that returns the wrong row admits no caller.
-    lax = Authenticator(SETTINGS, lambda digest: cluster.token_rows["id-admin"], lambda: NOW_US, lambda: 0.0)
+    monkeypatch.setattr(cluster, "token_by_hash", lambda digest: cluster.token_rows["id-admin"])
+    lax = authenticator(cluster)
     with pytest.raises(Unauthenticated):
         lax.admit("Bearer anything", LOOPBACK)
 

@@ -130,6 +130,23 @@ def test_signing_out_ends_the_session(admin: Browser) -> None:
     assert not signed_in(admin)
 
 
+def test_signing_out_ends_copies_of_the_current_and_the_previous_cookie(browser: Browser, visit: Visit) -> None:
+    """Another browser with the same token stays signed in."""
+    other, copies = visit().sign_in("admin"), [visit(), visit()]
+    for copy in copies:
+        copy.cookie = browser.sign_in("admin").cookie
+        assert signed_in(copy)
+    browser.send("/ui/logout", form_on=PAGE)
+    assert [signed_in(visitor) for visitor in (*copies, other)] == [False, False, True]
+
+
+def test_signing_out_ends_the_sessions_with_and_without_tls(browser: Browser, visit: Visit) -> None:
+    plain, secure = visit().sign_in("admin"), visit().sign_in("viewer")
+    browser.cookie = f"{plain.cookie}; {secure.cookie.replace('-http=', '=', 1)}"
+    browser.send("/ui/logout", form_on=PAGE)
+    assert (browser.cookie, signed_in(plain), signed_in(secure)) == ("", False, False)
+
+
 def test_no_sign_in_is_needed_when_authentication_is_off(visit: Visit) -> None:
     """With `auth = "off"`, a local browser gets the pages without a token, and sees no Sign out button."""
     anonymous = visit(auth_on=False)
