@@ -23,7 +23,9 @@ LOOPBACK = "127.0.0.1"
 
 
 def authenticator(cluster: FakeCluster, settings: ApiSettings = SETTINGS) -> Authenticator:
-    return Authenticator(settings, cluster, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds)
+    return Authenticator(
+        settings, cluster, cluster.is_removed, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds
+    )
 
 
 def basic(user: str, password: str) -> str:

@@ -22,7 +22,7 @@ ANNA = {"Remote-User": "anna", "Remote-Groups": "staff"}
 
 def authenticator(cluster: FakeCluster, proxy: ProxySettings = PROXY, *, auth_on: bool = True) -> Authenticator:
     settings = ApiSettings(agent="agent1", allowed_hosts=frozenset(), node_id=NODE_ID, proxy=proxy, auth_on=auth_on)
-    return Authenticator(settings, cluster, lambda: NOW_US, lambda: 0.0)
+    return Authenticator(settings, cluster, cluster.is_removed, lambda: NOW_US, lambda: 0.0)
 
 
 @pytest.mark.parametrize("address", ["10.0.0.5", "172.18.3.4", "::ffff:10.0.0.5"])
