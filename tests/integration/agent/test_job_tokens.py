@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 from click.testing import CliRunner
 
 from meshcron.cli.root import root
 from tests.integration.agent.commands import cli, restore
-from tests.integration.agent.real_agent import RealAgent
+from tests.integration.agent.real_agent import ROOT, RealAgent, environment
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
@@ -33,6 +35,11 @@ def test_a_job_token_stays_limited_to_its_job_after_a_restart_and_a_restore(agen
     assert as_hook("run", "deploy", "--wait").output == as_hook("output", "deploy").output == "deployed\n"
     assert [as_hook(command, "deploy").exit_code for command in ("run", "show", "history")] == [0, 0, 0]
     assert "only run and read the jobs" in as_hook("run", "other").output
+    assert "echo" not in as_hook("show", "deploy").output
+    variables = environment(MESHCRON_URL=agent.url, MESHCRON_TOKEN=secret)
+    for script, *options in (("job-run", "--wait"), ("job-run", "--short"), ("job-show", "--short"), ("executions",)):
+        printed = subprocess.check_output([ROOT / "scripts" / script, *options, "deploy"], env=variables, text=True)
+        assert ("deploy" in printed or "success" in printed, "echo" in printed) == (True, False), printed
 
     agent.kill()
     agent.start()
