@@ -26,6 +26,7 @@ from tests.simulation.host import Host
 from tests.simulation.invariants import check_once_a_tick
 from tests.simulation.log_checks import applied_on
 from tests.simulation.scenes import at_end, changed, follower, led, put, runs_of, voters_are
+from tests.unit.core.recoveries import news_of_recovery
 
 pytestmark = pytest.mark.slow
 
@@ -424,7 +425,7 @@ def test_recovering_a_cluster_under_a_wrong_etcd_prefix_closes_the_log_under_the
     world, _ = ticking(515)
     etcd, leader, other = etcd_of(world), led(world), follower(world)
     informed, recovered = (other, leader) if case == "follower" else (leader, other)
-    news = events.HigherGeneration(recovered.node_id, ledger_messages.next_generation(0, recovered.node_id))
+    news = news_of_recovery(informed.agent, ledger_messages.next_generation(0, recovered.node_id), informed.now())
     old_id = informed.node_id
     if case != "follower":
         recovered.crash()
@@ -457,7 +458,7 @@ def test_agents_rejoin_a_cluster_that_was_recovered_under_the_same_etcd_prefix()
     assert led(world, 10) is chosen
     term = head_of(world).term
     for host in others:
-        host.give(events.HigherGeneration(chosen.node_id, chosen.agent.generation))
+        host.give(news_of_recovery(host.agent, chosen.agent.generation, host.now()))
     etcd.cut_off.clear()
     members_become(world, world.hosts, 15)
     assert all(host.node_id != old_id for host, old_id in others.items())

@@ -124,6 +124,7 @@ def test_a_cluster_that_has_restarted_refuses_a_restore_and_notifies_until_the_u
     assert (site.changes_on(restored), sorted(site.quarantined())) == (OLDER, ["first", "second"])
 
 
+@pytest.mark.named
 def test_a_cluster_refuses_a_recovered_copy_an_adoption_a_salvage_and_the_recovery_of_its_replica(site):
     for how in ("recover", "adoption", "salvage"):
         agent = site.put_back(how)
