@@ -53,8 +53,9 @@ def session_with_jobs(agent: Agent) -> Iterator[requests.Session]:
 
 def curl(command: str, home: Path) -> tuple[str, dict[str, str], Any]:
     """Runs a curl command in a shell, and returns the status, the headers and the JSON of its response."""
-    script = f'curl() {{ command curl -sS -i --noproxy "*" --max-time 60 "$@"; }}\n{DEFINE_CALL}\n{command}'
-    done = subprocess.run(["bash", "-c", script], env=environment(HOME=str(home)), capture_output=True, check=True)
+    script = f'curl() {{ command curl -sS -i --max-time 60 "$@"; }}\n{DEFINE_CALL}\n{command}'
+    variables = environment(HOME=str(home), http_proxy="unusable://proxy", no_proxy="")  # it would get the token
+    done = subprocess.run(["bash", "-c", script], env=variables, capture_output=True, check=True)
     head, _, body = done.stdout.partition(b"\r\n\r\n")
     status, *lines = head.decode("latin-1").split("\r\n")
     return status.removeprefix("HTTP/1.1 "), dict(line.split(": ", 1) for line in lines), json.loads(body)
