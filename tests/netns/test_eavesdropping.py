@@ -108,7 +108,8 @@ class Site:
 def call_one_server(site):
     """Returns the credentials that were used, as do the next functions."""
     _, *on_client = blocks("Call the API from another machine")
-    assert json.loads(site.run("client", "".join(on_client)))["agent"]["name"] == "db1"
+    script = "".join(on_client) + "! call db1.example.org:8080/v1/"  # a user forgets https://
+    assert json.loads(site.run("client", script))["agent"]["name"] == "db1"
     return [site.last_word(".meshcron-netrc")]
 
 
@@ -130,6 +131,8 @@ def administer_and_deploy_through_haproxy(site):
     assert "deploy" in site.run("client", f"{curl} --cookie cookies https://cron.example.org:8080/v1/jobs")
 
     site.run("client", setup + step)
+    for server in ("cron", "db1"):  # a pipeline that was set up before the upgrade
+        assert site.attempt("client", step.replace("https://cron", f"http://{server}")).returncode != 0
     assert (site.home / "deployed").read_text().split() == [str(len(PASSWORD))] * 2
     link_code = link.rpartition("=")[2]
     return [admin, PASSWORD, invitation, link_code, site.last_word("cookies"), site.last_word("pipeline.token")]

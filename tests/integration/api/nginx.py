@@ -7,7 +7,7 @@ import os
 import pwd
 import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -52,12 +52,15 @@ class Nginx:
         self._listener = listener
 
     @contextmanager
-    def serving(self, location: str) -> Iterator[None]:
-        """Runs nginx with this `location` block. It inherits the listening socket through the variable NGINX."""
+    def serving(self, location: str, before: Sequence[str] = ()) -> Iterator[None]:
+        """Runs nginx with this `location` block, and `before` as a prefix of its command line.
+
+        It inherits the listening socket through the variable NGINX.
+        """
         config = self._directory / "nginx.conf"
         user = f"{pwd.getpwuid(os.getuid()).pw_name} {grp.getgrgid(os.getgid()).gr_name}"
         config.write_text(CONFIG.format(user=user, port=self.port, location=location))
-        command = [required("nginx"), "-p", str(self._directory), "-c", str(config), "-e", "stderr"]
+        command = [*before, required("nginx"), "-p", str(self._directory), "-c", str(config), "-e", "stderr"]
         subprocess.run([*command, "-t", "-q"], check=True)
         descriptor = self._listener.fileno()
         self._listener.setblocking(False)
