@@ -83,7 +83,7 @@ class SecretsHandler(Handler):
         jobs = fields.items(self.body().get("variables"), "variables", fields.texts)
         async with self.context.secrets.importing:
             secrets = ImportedSecrets(self.context.secrets, suffix)
-            names = [{name: secrets.name_for(name, value) for name, value in job.items()} for job in jobs]
+            names: list[Texts] = [{name: secrets.name_for(name, value) for name, value in job.items()} for job in jobs]
             if not self.query.flag("dry_run"):
                 await secrets.store(self.caller, [name for job in names for name in job.values()])
         return {"names": names}
