@@ -359,7 +359,7 @@ def test_second_site_joins_through_a_wireguard_tunnel(machines, tmp_path):
     wait_for(lambda: "10.8.0.1" in web1.journal(), "the agent has noticed its new address", 10)
 
     invite, on_cabin, add = blocks("Add a second site")
-    cabin.run(on_cabin.replace("scripts/install", INSTALL).replace("CODE", invitation(web1.run(invite))))
+    cabin.run(on_cabin.replace("scripts/install", INSTALL), stdin=invitation(web1.run(invite)))
     web1.run(f"{add}meshcron run cabin-etc --wait")
     assert "etc/passwd" in cabin.run("tar -tzf /var/backups/etc.tar.gz")
 
