@@ -56,8 +56,8 @@ def test_a_meta_row_is_read_and_written_as_it_is_stored(text):
 
 
 TAKEOVER = {
-    '{"voter_id":"ab","node_id":"cd","generation":1,"roster_index":7,"has_yielded":true}': SuccessorRow(
-        "ab", "cd", 1, 7, has_yielded=True
+    '{"voter_id":"ab","node_id":"cd","generation":1,"roster_index":7,"wall_us":5,"has_yielded":true}': SuccessorRow(
+        "ab", "cd", 1, 7, 5, has_yielded=True
     ),
     '{"node_id":"cd","generation":1,"voter":"web","until_wall_us":5,"step":"claimed","notified":["ops"]}': NewerDataRow(
         node_id="cd", generation=1, voter="web", until_wall_us=5, step="claimed", notified=("ops",)

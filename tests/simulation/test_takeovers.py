@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter
 
 import pytest
@@ -67,6 +68,29 @@ def test_a_write_after_the_rollback_prevents_the_takeover():
     site.world.run_for(3)
     assert site.acknowledged() >= {name}
     assert outcome_of(site) == BY_COMMAND
+
+
+def test_a_replica_that_returns_to_a_history_that_was_given_up_does_not_take_over():
+    """Both machines are rolled back together. Later, the replica alone returns from a newer snapshot."""
+    site = Site(4)
+    world, replica = site.world, site.world.hosts[1]
+    site.take_snapshot()
+    older = copy.deepcopy(replica.disk)
+    site.write()
+    world.run_for(3)
+    newer = copy.deepcopy(replica.disk)
+    replica.crash()
+    replica.disk = older
+    site.roll_back()
+    replica.start()
+    world.run_for(5)
+    name = site.write()
+    world.run_for(3)
+    replica.crash()
+    replica.disk = newer
+    replica.start()
+    world.run_for(5)
+    assert (site.keepers(), name in site.writes_on(world.leader())) == ([replica], True)
 
 
 def test_a_write_just_after_the_start_waits_for_the_evidence():

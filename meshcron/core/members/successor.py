@@ -17,6 +17,7 @@ from meshcron.core.members.ring import Ring
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
+from meshcron.formats.messages import Witness
 from meshcron.formats.rows import Drop, MetaRow
 
 KEY = "successor"
@@ -33,6 +34,8 @@ class SuccessorRow(Struct, frozen=True):
     node_id: str
     generation: int
     roster_index: int
+    wall_us: int
+    """The time of the witness that has shown this."""
     has_yielded: bool = False
 
 
@@ -66,6 +69,10 @@ class Successor:
         """The node id of the replica for which this agent has given up its vote, or ""."""
         return self._row.node_id if self._row and self._row.has_yielded else ""
 
+    def has_every_write(self, node_id: str, witness: Witness) -> bool:
+        """Whether a replica is the successor, and has not itself returned to a time before it became that."""
+        return self._row is not None and self.ready == node_id and witness.wall_us >= self._row.wall_us
+
     def awaited_until_boot_us(self) -> int:
         """Return until when writes wait, so that they do not rule out a takeover; 0 = they need not."""
         is_awaited = self.ready and self._ring.beat_of(self.ready) is None
@@ -87,21 +94,21 @@ class Successor:
         if self.ready and index > self._written_index and not self._ring.is_heard(self.ready, turn.now.boot_us):
             self.forget(turn)
 
-    def confirm(self, node_id: str, index: int, turn: Turn) -> None:
-        """Note that a replica has this agent's log up to `index`."""
-        if index >= self._written_index and not self.ready:
-            self._store(node_id, turn, has_yielded=False)
+    def confirm(self, node_id: str, witness: Witness, turn: Turn) -> None:
+        """Note that a replica has this agent's log up to `witness`."""
+        if witness.index >= self._written_index and not self.ready:
+            self._store(node_id, witness, turn, has_yielded=False)
 
     def forget(self, turn: Turn) -> None:
         self._row = None
         turn.write(Drop("meta", (KEY,)))
 
-    def yield_to(self, node_id: str, turn: Turn) -> None:
+    def yield_to(self, node_id: str, witness: Witness, turn: Turn) -> None:
         """Give up the vote for the rest of this generation, also after a restart."""
-        self._store(node_id, turn, has_yielded=True)
+        self._store(node_id, witness, turn, has_yielded=True)
         self.start()
 
-    def _store(self, node_id: str, turn: Turn, *, has_yielded: bool) -> None:
-        state = self._state
-        self._row = SuccessorRow(self._settings.node_id, node_id, state.generation, state.roster_index, has_yielded)
+    def _store(self, node_id: str, witness: Witness, turn: Turn, *, has_yielded: bool) -> None:
+        own_id, state = self._settings.node_id, self._state
+        self._row = SuccessorRow(own_id, node_id, state.generation, state.roster_index, witness.wall_us, has_yielded)
         turn.write(MetaRow(KEY, json_text(self._row)))
