@@ -31,6 +31,8 @@ class Age(Struct, frozen=True, array_like=True):
     """The sender's current wall time."""
     data_cluster_us: int
     """As in `Beginning`."""
+    is_exact: bool = True
+    """False if the generation has had a gap, whose length may depend on a wall clock."""
 
 
 class Rival(Struct, frozen=True, order=True, array_like=True):

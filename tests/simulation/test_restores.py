@@ -167,6 +167,23 @@ def test_a_voter_that_resumes_from_a_snapshot_with_its_memory_follows_its_recove
     assert_followed(site, replica)
 
 
+def test_the_only_voter_does_not_follow_a_recovered_replica_that_has_rebooted_with_a_fast_clock():
+    site = Site(11, 2)
+    world, voter, replica = site.world, led(site.world), follower(site.world)
+    world.split([replica])
+    world.run_for(3)
+    recover(replica)
+    world.run_for(3)
+    replica.stop()
+    world.run_for(3)
+    replica.turn_clock(HOUR_S * SECOND_US)
+    replica.start()
+    world.heal()
+    world.run_for(UNCLEAR_US / SECOND_US + 20)
+    assert [rival.is_unclear for rival in voter.agent.rival_warnings(voter.now())] == [True]
+    assert (voter.agent.generation, replica.is_up) == (0, True)
+
+
 def test_an_idle_replica_stores_its_record_at_the_long_interval_and_a_worker_never():
     with changed("meshcron.core.members.continuity.IDLE_SAVE_US", 30 * SECOND_US):
         site = Site(10, 3, workers=1)

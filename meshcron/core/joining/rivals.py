@@ -103,8 +103,9 @@ class Rivals:
             return False  # this cluster's only voter was rolled back, so the data here is the older one
         if age is None:
             return False if self._record.unled_us(now) >= ELECTION_US else None
-        if origin is not None and self._known.voters == (self._node_id,) and self._record.has_lost_time(age, now):
-            return False  # the only voter was rolled back after its replica was recovered
+        if self._record.has_lost_time(age, now):
+            # The only voter was rolled back after its replica was recovered. In other cases, a clock may have jumped.
+            return False if age.is_exact and origin is not None and self._known.voters == (self._node_id,) else None
         return self._record.had_leader(age, now)
 
     def _began_on_removed(self, origin: Origin | None) -> bool:

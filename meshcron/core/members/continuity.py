@@ -146,7 +146,9 @@ class ContinuityRecord:
         beginning = self.shared.beginning
         if beginning is None or beginning.generation != generation:
             return None
-        return Age(max(0, cluster_us - beginning.cluster_us), wall_us, beginning.data_cluster_us)
+        began_us = max(beginning.cluster_us, beginning.data_cluster_us)
+        is_exact = all(gap.from_cluster_us <= began_us for gap in self.shared.gaps)
+        return Age(max(0, cluster_us - beginning.cluster_us), wall_us, beginning.data_cluster_us, is_exact)
 
     def had_leader(self, age: Age, now: Instant) -> bool | None:
         """Whether the cluster had a leader when another generation began. None if that cannot be told now.
@@ -168,7 +170,7 @@ class ContinuityRecord:
         return results.pop() if len(results) == 1 else None
 
     def has_lost_time(self, age: Age, now: Instant) -> bool:
-        """Whether this agent stood still without noticing, as in a snapshot that includes the memory.
+        """Whether this agent seems to have stood still without noticing, as in a snapshot that includes the memory.
 
         By its clock it has run without a gap, but the other generation began before its own data last had a leader.
         """

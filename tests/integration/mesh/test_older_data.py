@@ -78,6 +78,14 @@ class Site:
         assert self.changes_on(agent) == OLDER
         return agent
 
+    def start_beside(self, restored):
+        """Start the old machines, with the address of the agent that has the older data."""
+        address = f"{HERE}:{restored.record['gate_port']}"
+        for agent in self.cluster.agents:
+            agent.spawn("--join", address)
+        for agent in self.cluster.agents:
+            agent.wait()
+
     def quarantined(self):
         return [path.parent.name for path in self.cluster.directory.glob("*/set-aside-*")]
 
@@ -104,8 +112,7 @@ def test_a_cluster_that_has_restarted_refuses_a_restore_and_notifies_until_the_u
     cluster, restored = site.cluster, site.put_back("restore")
     for agent in cluster.agents:
         assert agent.stop() == 0
-    for agent in cluster.agents:
-        agent.start("--join", f"{HERE}:{restored.record['gate_port']}")
+    site.start_beside(restored)
     assert_stops(restored)
     [mail] = wait_for(site.setup_mails, "the mail", FORM_SECONDS)
     assert re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d(:\d\d)?", "TIME", mail) == MAIL
@@ -148,8 +155,7 @@ def test_a_power_cut_and_a_restore_after_the_loss_of_the_cluster_raise_no_alarm(
     assert site.changes_on(site.first) == NEWER
     cluster.close()
     restored = site.put_back("restore")
-    for agent in cluster.agents:
-        agent.start("--join", f"{HERE}:{restored.record['gate_port']}")
+    site.start_beside(restored)
     cluster.agents.append(restored)
     cluster.heal(voters=3, seconds=FORM_SECONDS)
     assert (site.changes_on(restored), sorted(site.quarantined())) == (OLDER, ["first", "second"])
