@@ -87,3 +87,14 @@ def test_the_pages_own_certificate_is_replaced_before_it_expires_although_its_fi
     reload(agent)
     assert ssl.get_server_certificate((HERE, port)) != chain.read_text()
     assert warnings(agent) == []
+
+
+def test_the_page_keeps_the_certificate_of_an_older_release_until_it_is_due(agent: RealAgent, tmp_path: Path) -> None:
+    [port] = free_ports([HERE], 1)
+    agent.start("--share-http", f"{HERE}:{port}")
+    own = ssl.get_server_certificate((HERE, port))
+    for days, is_kept in ((100, True), (3, False)):
+        chain, key = issue(tmp_path, days)
+        (agent.directory / "share.pem").write_text(key.read_text() + chain.read_text())
+        reload(agent)
+        assert ssl.get_server_certificate((HERE, port)) == (chain.read_text() if is_kept else own)
