@@ -156,7 +156,8 @@ def fresh_machine():
 
 def distribution_python():
     """A copy of `python` in /usr, where it is `python3`, as on a newer distribution. Its libraries have a directory of
-    their own, because they would hide Debian's."""
+    their own, because they would hide Debian's. They come first also for the spare, because Debian's are too old."""
+    search_path = ["--force-rpath", "--set-rpath", f"/usr/lib/python{PYTHON}-libs"]
 
     def build(root):
         home, name = python() / PYTHON_HOME, f"python{PYTHON}"
@@ -169,10 +170,10 @@ def distribution_python():
         (root / "usr/bin/python3").symlink_to(name)
         conda(root / "tools", "patchelf")
         binaries = [root / "usr/bin" / name, *root.glob(f"usr/lib/{name}/lib-dynload/*.so")]
-        subprocess.run([root / "tools/bin/patchelf", "--set-rpath", f"/usr/lib/{name}-libs", *binaries], check=True)
+        subprocess.run([root / "tools/bin/patchelf", *search_path, *binaries], check=True)
         shutil.rmtree(root / "tools")
 
-    return cached("distribution-python", python().name, build)
+    return cached("distribution-python", (python().name, search_path), build)
 
 
 def dependencies():

@@ -7,8 +7,8 @@ PID = "systemctl show --value -p MainPID meshcron"
 
 REPLACE = "ln -sf python3.11 /usr/bin/python3"
 """Gives `python3` another version. Needs `layers.distribution_python`."""
-REMOVE = "rm -r /usr/bin/python3.15 /usr/lib/python3.15 /usr/lib/python3.15-libs"
-"""Removes the system's Python with its libraries. The one in /usr/local stays."""
+REMOVE = "rm -r /usr/bin/python3.15 /usr/lib/python3.15 /usr/lib/*/libsqlite3.so*"
+"""Removes the system's Python, and a library that the agent needs. The Python in /usr/local stays."""
 
 ADD_JOBS = """set -e
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=site \
