@@ -269,7 +269,7 @@ def test_output_cleanup_repeats_every_hour_until_it_is_closed(loop: Loop) -> Non
     assert disk.walks == 1
     loop.run(4 * LOOK_SECONDS)
     assert (disk.walks, disk.outputs) == (2, {})
-    cleaner.close()
+    asyncio.run(cleaner.close())
     loop.run(2 * SWEEP_SECONDS)
     assert (disk.walks, loop.timers) == (2, [])
 
