@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import get_args
 
 from meshcron.core.agent import Agent
-from meshcron.core.events import DataChosen
 from meshcron.domain.rollbacks import Choice
 from meshcron.errors import StartRefused
 from meshcron.runtime.credentials import write_private
@@ -52,7 +51,7 @@ def _files(data_dir: Path) -> list[Path]:
     return [data_dir / WAITING_FILE, *(_file_of(data_dir, choice) for choice in CHOICES)]
 
 
-async def watch(data_dir: Path, agent: Agent, handle: Callable[[DataChosen], None]) -> None:
+async def watch(data_dir: Path, agent: Agent, on_choice: Callable[[Choice], None]) -> None:
     """Offer the choice while the agent keeps newer data, and pass it on, until cancelled."""
     if not agent.keeps_newer_data:
         with suppress(OSError):  # a read-only disk is reported elsewhere
@@ -68,7 +67,7 @@ async def watch(data_dir: Path, agent: Agent, handle: Callable[[DataChosen], Non
                 newer = agent.keeper.newer_replica
             for choice in CHOICES:
                 if _file_of(data_dir, choice).exists():
-                    handle(DataChosen(choice))
+                    on_choice(choice)
         await asyncio.sleep(POLL_SECONDS)
 
 
