@@ -169,14 +169,15 @@ def test_the_alert_says_that_a_job_may_have_run_if_its_machine_was_cut_off_just_
 
 def test_an_alert_says_that_a_standalone_job_may_have_run_if_its_machine_was_removed_in_a_recovery():
     site = Site(voters=2, workers=0)
+    site.worker, site.voter = site.world.hosts  # the second machine has the vote
     site.add_receiver()
-    uid = site.add(schedule=every(4), tags={"at": "1"}, **DEADLINE)
+    uid = site.add(schedule=every(4), tags={"at": "0"}, **DEADLINE)
     site.run_to(0.5, of=4)
     site.cut_off(9)
     recover(site.voter)
     site.run(90)
     assert {one.status for one in site.records(uid)} == {Status.SUCCESS, Status.LOST}
-    assert site.records(uid)[-1].reason == "no agent matches its tags; it may have run on host1, which was removed"
+    assert site.records(uid)[-1].reason == "no agent matches its tags; it may have run on host0, which was removed"
     assert "job may have run" in [headline(one) for one in notices(site)]
     assert [one for one in notices(site) if "did not run" in headline(one)] == []
     site.heal(20)
