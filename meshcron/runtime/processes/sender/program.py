@@ -146,7 +146,8 @@ def loaded_files() -> list[str]:
             fields = os.fsdecode(line).rstrip("\n").split(maxsplit=5)
             if "x" in fields[1] and fields[-1].startswith("/"):
                 files.add(fields[-1])
-    settings = ssl.get_default_verify_paths().openssl_cafile.rpartition("/")[0] + "/openssl.cnf"
+    defaults = ssl.get_default_verify_paths()
+    settings = (defaults.cafile or defaults.openssl_cafile).rpartition("/")[0] + "/openssl.cnf"
     return [*files, *system_cas(), settings]
 
 
