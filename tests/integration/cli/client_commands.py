@@ -87,7 +87,7 @@ SESSION = (
 
 LINUX_COMMANDS = (
     *("install", "join", "uninstall", "service", "up", "config", "restore", "recover", "doctor", "leave"),
-    *("key show", "import ofelia"),
+    *("certificate", "key show", "import ofelia"),
 )
 """The commands that are refused with any arguments."""
 
