@@ -65,6 +65,8 @@ class Site:
         self.rng = seeded_rng(seed, "rollbacks")
         self.starts: list[tuple[str, int]] = []
         """The machine and the scheduled time of each process."""
+        self._scheduled_wall_us: dict[str, int] = {}
+        """By execution ID. A process behind its start barrier may begin while its agent is down."""
         self.calls: dict[str, str] = {}
         """The call that has added each job."""
         self.given_up: set[str] = set()
@@ -98,12 +100,14 @@ class Site:
         self.world.run_until(lambda: host.is_up and host.agent.cluster == self.world.home, 20)
 
     def _on_start(self, host: Host, execution_id: str) -> tuple[int, int]:
-        start = host.name, host.agent.runner._seen[execution_id].order.scheduled_wall_us
+        start = host.name, self._scheduled_wall_us[execution_id]
         assert start not in self.starts or not host.can_vote, f"P1: {host.name} repeats the run of {start[1]}"
         self.starts.append(start)
         return 0, 1000
 
     def _on_effect(self, host: Host, effect: effects.Effect) -> bool:
+        if (launch := getattr(effect, "launch", None)) and (seen := host.agent.runner._seen.get(launch.execution_id)):
+            self._scheduled_wall_us[launch.execution_id] = seen.order.scheduled_wall_us
         if isinstance(effect, effects.StartOver) and not host.agent.keeper.takes_over and host is not self.voter:
             self.given_up |= self.writes_on(host)
         return False
