@@ -56,7 +56,10 @@ def test_every_write_refuses_a_dry_run_that_it_would_ignore(admin):
         response = admin(method, path, body)
         return response.status == 400 and response.error["field"] == "dry_run"
 
-    assert [path for method, path in WRITES if not refuses(method, f"{path}?dry_run=true")] == ["/v1/import", "/v1/secrets"]
+    assert [path for method, path in WRITES if not refuses(method, f"{path}?dry_run=true")] == [
+        "/v1/import",
+        "/v1/secrets",
+    ]
     in_body = {path for method, path in WRITES if not refuses(method, path, {"dry_run": True})}
     assert in_body == {"/v1/apply", "/v1/changes/a/revert", "/v1/restore", "/v1/members/a/tags"}
 
