@@ -213,7 +213,7 @@ def test_a_user_can_add_a_receiver_and_send_it_a_test_notification_and_remove_it
     expect(page.locator("#about-to")).to_contain_text("is not an address")
     page.get_by_label("Mail address or URL").fill("me@example.org")
     page.get_by_role("button", name="Add").click()
-    page.get_by_role("button", name=f"Send a test to {name}").click()
+    page.get_by_role("button", name=f"Send test to {name}").click()
     expect(page.locator("tbody")).to_contain_text("no mail server is listening at 127.0.0.1:9")
     page.get_by_role("link", name="Settings", exact=True).first.click()
     page.get_by_role("button", name=f"Remove {name}").click()
