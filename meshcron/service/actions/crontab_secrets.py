@@ -67,9 +67,13 @@ def compare(wanted: Job, stored: Job, secrets: ImportedSecrets) -> tuple[list[st
     return [name for name in unmatched if name in values], [name for name in unmatched if name not in values]
 
 
-def changed_remark(variables: list[str], stored: Job, shared: Container[str]) -> str:
+def changed_remark(
+    variables: list[str], wanted: Job, stored: Job, secrets: ImportedSecrets, shared: Container[str]
+) -> str:
     """`shared`: the secrets that jobs of other machines use. A new value would break them."""
-    names = sorted({name for variable in variables for name in secret_names(stored).get(variable, ())})
+    passwords, sources = visible_passwords(wanted), secret_names(stored)
+    used = ((variable, name) for variable in variables for name in sources.get(variable, ()))
+    names = sorted({name for variable, name in used if (variable, secrets.value_of(name)) not in passwords})
     remedy = "delete the job and import again"
     if names and not any(name in shared for name in names):
         remedy = " && ".join(f"meshcron secret set {name}" for name in names)

@@ -108,6 +108,13 @@ def test_machines_share_a_secret_with_the_same_value_and_are_not_advised_to_chan
     assert "If the crontab is right: delete the job and import again" in str(plan(admin, CHANGED))
 
 
+def test_the_remedy_for_a_changed_password_names_no_secret_that_is_still_right(admin):
+    text = TEXT.replace("dump", "dump; PGPASSWORD=another restore")
+    plan(admin, text)
+    [line] = plan(admin, text.replace("hunter2", "swordfish"))
+    assert line["remarks"][0].endswith("If the crontab is right: meshcron secret set PGPASSWORD")
+
+
 def test_a_line_with_a_changed_password_stays_with_cron_until_its_job_has_it(admin):
     plan(admin)
     assert matches(admin, CHANGED) == [("same", "dump-agent1")]
