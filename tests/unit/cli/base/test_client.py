@@ -413,3 +413,13 @@ def test_a_page_of_a_proxy_with_status_200_is_a_failure(cli, agent, line, method
     result = cli(*line.split())
     assert (result.exit_code, result.stdout) == (4, "")
     assert result.stderr == f"meshcron: the server at {agent.url} (200 OK) is not a meshcron agent; check --url\n"
+
+
+@pytest.mark.parametrize(("host", "remedy"), [("127.0.0.1", "start one with"), ("db1", 'setting "http"')])
+def test_a_refused_connection_to_another_machine_does_not_advise_starting_an_agent(host, remedy, monkeypatch):
+    def refuse(*_arguments):
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(http.client.HTTPConnection, "request", refuse)
+    with pytest.raises(Failure, match=remedy):
+        Client(ApiAccess(f"https://{host}:8080", "t")).get("/v1/jobs")
