@@ -48,6 +48,12 @@ def successes(world, uid, host):
     return sum(run.status == "success" and run.node_id == host.node_id for run in runs_of(world, uid))
 
 
+def starts(world, uid, host):
+    """A simulated process fails by chance, so this counts all runs that a host has started."""
+    started = {"success", "failed", "running"}
+    return sum(run.status in started and run.node_id == host.node_id for run in runs_of(world, uid))
+
+
 def assert_is_converted(world):
     """Assert that the replicas are equal, that each tick has one record, and that no log has an old entry left."""
     at_end(world)
@@ -130,7 +136,7 @@ def test_an_upgraded_voter_takes_no_entry_and_no_run_from_an_old_leader():
     upgraded.crash()
     world.run_for(4)  # the runs that it had accepted are over
     install_stopped(upgraded)
-    last_index, runs = upgraded.agent.ledger.last_index, successes(world, uid, leader)
+    last_index, runs = upgraded.agent.ledger.last_index, starts(world, uid, leader)
     world.run_for(10)
     launched = len(upgraded.disk.taken)
     world.run_for(10)
@@ -139,7 +145,7 @@ def test_an_upgraded_voter_takes_no_entry_and_no_run_from_an_old_leader():
     assert "is too old for this version; upgrade all machines" in upgraded.agent.refused
     assert upgraded.agent.protocol == OLD
     assert (led(world), world.halts) == (leader, {})
-    assert successes(world, uid, leader) >= runs + 18
+    assert starts(world, uid, leader) >= runs + 18
 
 
 def install_stopped(host):

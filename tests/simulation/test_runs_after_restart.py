@@ -6,14 +6,19 @@ import pytest
 
 from meshcron.domain import commands
 from meshcron.domain.model import Status
-from tests.simulation.scenes import follower, formed_cluster, led, put, runs_of
+from tests.simulation.scenes import formed_cluster, led, put, runs_of, voters_are
 
 
 def restarted(**job):
-    """Return a cluster of two whose leader has just restarted and hears nobody, and the uid of a job."""
-    world = formed_cluster(1, 2)
+    """Return a cluster of two whose leader has just restarted and hears nobody, and the uid of a job.
+
+    The other machine is a worker. Every write waits for a replica, which could reveal a rollback.
+    """
+    world = formed_cluster(1, 1)
     world.lasts_us = 1000
-    leader, other = led(world), follower(world)
+    leader, other = led(world), world.add({"role": "web"}, can_vote=False)
+    other.start()
+    voters_are(world, 1)
     uid = put(world, "job", "@manually", **job)
     world.run_for(3)
     leader.keeps_ports = True
