@@ -59,15 +59,23 @@ TAKEOVER = {
     '{"voter_id":"ab","node_id":"cd","generation":1,"roster_index":7,"wall_us":5,"has_yielded":true}': SuccessorRow(
         "ab", "cd", 1, 7, 5, has_yielded=True
     ),
-    '{"node_id":"cd","generation":1,"voter":"web","until_wall_us":5,"step":"claimed","notified":["ops"]}': NewerDataRow(
-        node_id="cd", generation=1, voter="web", until_wall_us=5, step="claimed", notified=("ops",)
+    '{"node_id":"cd","generation":1,"voter":"web","until_wall_us":5,"step":"claimed","notified":["ops"],'
+    '"adopted_generation":2}': NewerDataRow(
+        node_id="cd",
+        generation=1,
+        voter="web",
+        until_wall_us=5,
+        step="claimed",
+        notified=("ops",),
+        adopted_generation=2,
     ),
     '{"node_id":"cd","generation":1,"roster_index":7,"is_takeover":true}': Origin("cd", 1, 7, is_takeover=True),
+    '{"node_id":"cd","generation":1,"roster_index":7,"adopted_index":9}': Origin("cd", 1, 7, adopted_index=9),
     '{"type":"taken_over","cluster_us":5,"voter":"web","replica":"db"}': TakenOver(5, "web", "db"),
 }
 
 
-@pytest.mark.parametrize("text", TAKEOVER, ids=["successor", "newer data", "origin", "entry"])
+@pytest.mark.parametrize("text", TAKEOVER, ids=["successor", "newer data", "origin", "adoption", "entry"])
 def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
     value = TAKEOVER[text]
     assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)

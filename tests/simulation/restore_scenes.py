@@ -32,7 +32,7 @@ class Site:
         self.write()
         world.run_for(3)
         self.backed_up = self.acknowledged
-        self._backup = copy.deepcopy(led(world).disk)
+        self.backup = copy.deepcopy(led(world).disk)
         self.write()
         world.run_for(3)
 
@@ -51,14 +51,15 @@ class Site:
         answers = self.world.answers
         return {name for name, call in self._calls.items() if isinstance(answers.get(call), commands.JobResponse)}
 
-    def restore(self, *, clock_ahead_seconds: int = 0) -> Host:
-        """Restore the backup on a new machine that reaches no other.
+    def restore(self, *, clock_ahead_seconds: int = 0, adopted: Disk | None = None) -> Host:
+        """Restore the backup, or adopt the disk `adopted`, on a new machine that reaches no other.
 
         The recovery of a copy, an adoption and a salvage also begin a generation from old data under a new node id.
         """
         host = self.world.add()
         host.keeps_ports, host.uses_etcd = True, False
-        host.disk = _restored(self._backup)
+        host.disk = _restored(adopted or self.backup)
+        host.adopted_index = applied_on(adopted) if adopted else 0
         host.recovery = restored_generation(0, self.world.true_wall_us // SECOND_US)
         if clock_ahead_seconds:
             host.turn_clock(clock_ahead_seconds * SECOND_US)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+from meshcron.core.members.continuity import ELECTION_US
 from meshcron.domain.constants import SECOND_US
 from tests.simulation.cluster import Cluster, NetworkFaults, seeded_rng
 from tests.simulation.host import Host
@@ -95,6 +96,7 @@ def _after_loss(site: Site, member: Host | None, rng: random.Random) -> None:
         del lost[rng.randrange(len(lost))]  # a survivor without a majority
     for host in lost:
         rng.choice((host.crash, host.stop))()
+    lost_wall_us = world.true_wall_us
     world.run_for(rng.uniform(4, 30))
     new = _recover(site, member) if member else site.restore()
     world.split([new])
@@ -104,6 +106,8 @@ def _after_loss(site: Site, member: Host | None, rng: random.Random) -> None:
     if rng.random() < 0.5:
         world.heal()
         world.run_for(5)
+    if any(host.is_up for host in site.old):  # a survivor takes a shorter outage for a failover, and keeps its data
+        world.run_for(max(0, lost_wall_us + ELECTION_US - world.true_wall_us) / SECOND_US)
     for host in lost:
         host.start()
     world.run_for(rng.uniform(0, 15))  # while they are cut off, the old machines elect a leader

@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 
 from meshcron.core import effects
+from meshcron.core.events import DataChosen
 from meshcron.core.joining.rivals import UNCLEAR_US
 from meshcron.core.members import continuity
 from meshcron.domain.constants import SECOND_US
@@ -48,6 +49,65 @@ def test_random_restores_lose_no_acknowledged_write(on_etcd):
     for seed in range(8):
         run_restore_seed(seed, outcomes, on_etcd=on_etcd)
     assert outcomes.keys() == set(KINDS.values())
+
+
+def test_a_seed_in_which_the_lost_voters_would_return_within_a_failover():
+    run_restore_seed(4100190, Counter())
+
+
+def stop_voters(site):
+    """Stop the voters, and return the disk of their leader."""
+    leader = led(site.world)
+    for host in [host for host in site.old if host.node_id in leader.agent.ledger.voters]:
+        host.stop()
+    site.world.run_for(1)
+    return leader.disk
+
+
+@pytest.mark.parametrize("choice", ["recover", "rejoin"])
+@pytest.mark.parametrize("is_online", [True, False])
+def test_a_replica_keeps_its_data_until_a_user_chooses_if_an_older_copy_is_adopted(is_online, choice):
+    site = Site(1, 2, workers=1)
+    world, voter, replica = site.world, led(site.world), follower(site.world)
+    stop_voters(site)
+    world.voter_rolled_back = True
+    if not is_online:
+        replica.crash()
+    new = site.restore(adopted=site.backup)
+    world.hosts.remove(voter)
+    world.heal()
+    world.run_for(20)
+    if is_online:
+        replica.crash()
+    replica.start()
+    world.run_for(20)
+    assert (replica.agent.keeps_newer_data, replica.agent.state.uids.keys()) == (True, site.acknowledged)
+    replica.give(DataChosen(choice))
+    world.run_for(10)
+    winner = replica if choice == "recover" else new
+    assert_followed(site, winner)
+    assert led(world).agent.state.uids.keys() == (site.acknowledged if choice == "recover" else site.backed_up)
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_voters_that_were_off_refuse_the_adoption_of_an_older_copy(replicas):
+    site = Site(2, replicas)
+    stop_voters(site)
+    new = site.restore(adopted=site.backup)
+    site.world.run_for(20)
+    for host in site.old:
+        host.start()
+    assert_refused(site, new)
+
+
+def test_all_machines_follow_the_adoption_of_the_current_data():
+    site = Site(3, 2, workers=1)
+    voter = led(site.world)
+    disk = stop_voters(site)
+    new = site.restore(adopted=disk)
+    site.world.hosts.remove(voter)
+    assert_followed(site, new)
+    assert site.world.alarms["rolled_back"] == 0
 
 
 def test_the_seeds_notice_an_agent_that_follows_every_restore():

@@ -9,13 +9,14 @@ from meshcron.core.effects import Alarm, SendJoinRequest
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.members.continuity import ELECTION_US
 from meshcron.core.members.places import hosts_of
+from meshcron.core.rollbacks.evidence import RollbackEvidence
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import DAY_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.domain.pauses import time_words
 from meshcron.formats.continuity import Age, Rival
-from meshcron.formats.ledger_messages import Origin
+from meshcron.formats.ledger_messages import Origin, generation_number
 from meshcron.formats.messages import Hello, MemberInfo, Profile, Refused, Welcome
 
 ASK_EVERY_US = SECOND_US // 4
@@ -46,7 +47,10 @@ def describe(rival: Rival) -> str:
 class Rivals:
     """Judges each later generation that this agent meets, and records those that it does not follow."""
 
-    def __init__(self, shared: Shared, leadership: Leadership) -> None:
+    def __init__(self, shared: Shared, leadership: Leadership, evidence: RollbackEvidence) -> None:
+        self._state = shared.state
+        self._newer_data = shared.newer_data
+        self._evidence = evidence
         self._node_id = shared.settings.node_id
         self._fencing = shared.runner.fencing
         self._known = shared.known
@@ -87,6 +91,12 @@ class Rivals:
         self._leadership.record_continuity(turn)
         generation, now_us = response.generation, turn.now.boot_us
         is_newer_here = self._has_newer_data(generation, response.origin, response.age, turn.now)
+        if not is_newer_here and self._is_older_adoption(response.origin):
+            if self._evidence.only_voter and not (self._record.is_led and is_newer_here is False):
+                if self._record.unled_us(turn.now) >= ELECTION_US:  # until then, the original may still turn up
+                    self._evidence.leave(turn, adopted_generation=generation)
+                return False
+            is_newer_here = True
         if is_newer_here:
             self._add(generation, host, turn)
         elif is_newer_here is None and now_us - self._unclear_boot_us.setdefault(generation, now_us) >= UNCLEAR_US:
@@ -98,8 +108,7 @@ class Rivals:
         rival = self._record.rival(generation)
         if (rival is not None and not rival.is_unclear) or self._began_on_removed(origin):
             return True
-        is_takeover = origin is not None and origin.is_takeover and origin.generation == self._fencing.fence.generation
-        if is_takeover or self._successor.yielded_to:
+        if self._is_takeover(generation, origin) or self._successor.yielded_to:
             return False  # this cluster's only voter was rolled back, so the data here is the older one
         if age is None:
             return False if self._record.unled_us(now) >= ELECTION_US else None
@@ -108,12 +117,27 @@ class Rivals:
             return False if age.is_exact and origin is not None and self._known.voters == (self._node_id,) else None
         return self._record.had_leader(age, now)
 
+    def _is_takeover(self, generation: int, origin: Origin | None) -> bool:
+        """Whether a later generation is a takeover from this agent's, which an adoption may have begun."""
+        ours = self._fencing.fence.generation
+        is_next = generation_number(generation) > generation_number(ours)
+        return origin is not None and origin.is_takeover and origin.generation <= ours and is_next
+
+    def _is_older_adoption(self, origin: Origin | None) -> bool:
+        """Whether a generation began with an adopted directory that lacks entries of this replica.
+
+        Unlike a restore, an adoption is no decision to give up data.
+        """
+        if origin is None or not origin.adopted_index or not self._known.is_replica:
+            return False
+        return origin.adopted_index < self._state.applied.index or self._newer_data.kept is not None
+
     def _began_on_removed(self, origin: Origin | None) -> bool:
         """Whether a generation began on a member that this cluster has removed."""
         if origin is None or origin.generation != self._fencing.fence.generation:
             return False
-        if origin.is_takeover:
-            return False  # the member may have joined since the snapshot
+        if origin.is_takeover or origin.adopted_index:
+            return False  # the member may have joined since the snapshot, or has a new node ID
         if self._known.roster_index < origin.roster_index:
             return False  # the member may have joined while this agent was offline
         return self._known.member(origin.node_id) is None

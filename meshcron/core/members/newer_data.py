@@ -30,6 +30,8 @@ class NewerDataRow(Struct, frozen=True, kw_only=True):
     """`claimed` means that a user has requested the takeover, and the voter has yet to yield."""
     notified: tuple[str, ...] = ()
     """The names of the receivers that know of the kept data."""
+    adopted_generation: int = 0
+    """The generation that an adoption of the voter's older data has begun, or 0."""
 
 
 class NewerData:

@@ -1,7 +1,7 @@
 """Finds out whether the adopted data directory of a sole voter was moved, or is a copy whose cluster still runs.
 
 The directory cannot tell: its cluster may have grown since the copy was made. If a copy continued with its data, it
-would begin a new generation, and all other members would give up their newer data.
+would begin a new generation, and run the old jobs until the other members stop it.
 """
 
 from __future__ import annotations

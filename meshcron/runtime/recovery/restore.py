@@ -17,7 +17,7 @@ from itertools import chain
 from pathlib import Path
 from typing import BinaryIO
 
-from meshcron import systemd, vault
+from meshcron import vault
 from meshcron.config import Config
 from meshcron.domain.backups import RestorePlan
 from meshcron.domain.model import LedgerKind
@@ -237,8 +237,7 @@ class Restore:
         try:
             self._directory.lock()
         except StartRefused as error:
-            remedy = f'stop the agent ("{systemd.command("stop")}"), or choose another --data-dir'
-            raise StartRefused(f"nothing was changed: {error}; {remedy}") from None
+            raise StartRefused(f"nothing was changed: {error}; or choose another --data-dir") from None
         self._directory.check_file_system()
         if (
             self._as_new_cluster

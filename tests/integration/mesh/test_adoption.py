@@ -79,9 +79,10 @@ def test_an_adopted_copy_joins_its_running_cluster_as_a_new_member(
         grown.agents.pop().kill()
 
 
-def test_the_error_for_a_copy_warns_that_adopting_a_clone_can_lose_data(grown: RealCluster, tmp_path: Path) -> None:
+def test_the_error_for_a_copy_warns_of_adopting_a_clone(grown: RealCluster, tmp_path: Path) -> None:
     line = refusal(shutil.copytree(grown.directory / "first.image", tmp_path / "copy"), "--key-file", grown.key_file)
-    assert line.index("additional machine, delete this directory") < line.index("adopting can roll it back")
+    assert line.index("additional machine, delete this directory") < line.index("jobs can run twice")
+    assert "If you put back an older copy" in line
 
 
 def test_the_only_voter_keeps_its_moved_data_while_a_follower_and_a_worker_run(directory: Path) -> None:

@@ -70,6 +70,14 @@ def test_a_worker_rejoins_the_cluster_each_time_a_backup_is_restored(directory):
         # A worker cannot take a backup itself.
         assert "take the backup on a voter: voter" in run("backup", file, "--data-dir", worker.directory, code=2)
         run("backup", file, "--data-dir", voter.directory)
+        in_use = run(
+            "restore", file, "--data-dir", voter.directory, "--key-file", cluster.key_file, "--yes", "--no-mdns", code=1
+        )
+        assert ("is in use" in in_use, in_use.count("systemctl stop"), "another --data-dir" in in_use) == (
+            True,
+            1,
+            True,
+        )
         node_id = json.loads((worker.directory / "node.json").read_text())["identity"]["node_id"]
         for generation in (1, 2):
             cluster.agents[0].kill()

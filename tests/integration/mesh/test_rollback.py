@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -172,3 +173,37 @@ def test_after_a_rejoin_the_commands_of_status_restore_the_newer_jobs(site: Site
     on(site.second, "rename", "newer", "renamed")  # no file defines a restored job
     Path(delete[1]).unlink()
     assert "newer-jobs" not in on(site.second, "status")
+    for agent in site.cluster.agents:
+        status = " ".join(on(agent, "status").split())
+        assert ("second has joined again" in status, "prints the command" in status) == (True, False)
+
+
+def adopt_copy(agent: MeshAgent, copy: Path) -> None:
+    """Start a stopped agent on `copy`, in a new directory at the old path."""
+    agent.directory.rename(agent.directory.with_suffix(".replaced"))
+    shutil.copytree(copy, agent.directory)
+    (agent.directory / "adopt").touch()
+    agent.spawn()
+    wait_for(lambda: not (agent.directory / "adopt").exists(), "the adoption", FORM_SECONDS)
+
+
+@pytest.mark.expects_rollback
+def test_the_replica_keeps_its_newer_data_if_an_older_copy_is_adopted(site: Site) -> None:
+    snapshot = take_snapshot(site.first)
+    site.make_changes()
+    assert site.first.stop() == 0
+    adopt_copy(site.first, snapshot)
+    assert site.mails(1) == [REPLICA_MAIL]
+    wait_for((site.second.directory / "newer-data").exists, "the offer")
+    assert "the cluster continues with this machine's data" in on(site.second, "recover")
+    site.check_changes()
+    assert site.mails(2) == [REPLICA_MAIL, TAKEOVER_MAIL]
+
+
+def test_the_replica_follows_a_move_of_the_current_data_without_an_alarm(site: Site) -> None:
+    site.make_changes()
+    assert site.first.stop() == 0
+    adopt_copy(site.first, site.first.directory.with_suffix(".replaced"))
+    wait_for(lambda: any(site.second.directory.glob("set-aside-*")), "the replica to follow", FORM_SECONDS)
+    site.check_changes()
+    assert site.box.mails == []
