@@ -8,6 +8,8 @@ import pytest
 
 from meshcron.core import effects
 from meshcron.core.agent import Agent
+from meshcron.core.ledger.election_timeout import idle_timeout_for, lease_for
+from meshcron.core.timing import LAN
 from meshcron.formats import messages
 from tests.simulation.builds import install
 from tests.simulation.cluster import Cluster
@@ -151,13 +153,18 @@ def test_a_large_cluster_forms_with_few_join_requests_per_agent(pause_s: float, 
 
 @pytest.mark.slow
 def test_the_leader_of_a_large_cluster_survives_a_short_stall() -> None:
-    """The leader of 55 agents is frozen for 0.7 s and stays the leader. In a small cluster its lease would expire."""
+    """The leader of 55 agents is frozen for 0.8 s and stays the leader. In a small cluster its lease would expire."""
     world, _ = crowd(99, 55, 0, 3)
     voters_are(world, 3)
     world.run_for(1)
     leader = led(world)
     term = leader.agent.ledger.term
-    leader.pause(700_000)
+    lease_until_us = leader.agent.ledger._replication._lease_until_us
+    before_us = lease_until_us()
+    while lease_until_us() == before_us:  # the stall begins with a whole lease
+        world.run_for(0.005)
+    assert lease_for(idle_timeout_for(LAN), LAN) < 800_000
+    leader.pause(800_000)
     world.run_for(3)
     assert (led(world), leader.agent.ledger.term, world.alarms["stepped_down"]) == (leader, term, 0)
 

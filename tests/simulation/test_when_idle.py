@@ -190,6 +190,7 @@ def test_when_idle_does_not_run_without_a_leader():
     lan.power_off(*gone, wakes_in=None)
     stays_on(lan)
     gone[0].start()
+    led(lan.world)
     idles_once(lan, IDLE_S, 15)
 
 
