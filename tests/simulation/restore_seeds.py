@@ -98,6 +98,8 @@ def _after_loss(site: Site, member: Host | None, rng: random.Random) -> None:
         rng.choice((host.crash, host.stop))()
     lost_wall_us = world.true_wall_us
     world.run_for(rng.uniform(4, 30))
+    if world.leader() is not None:  # on etcd, the member leads until it is recovered
+        lost_wall_us = world.true_wall_us
     new = _recover(site, member) if member else site.restore()
     world.split([new])
     world.run_for(rng.uniform(0.5, 10))
