@@ -154,8 +154,14 @@ def test_any_value_but_false_asks_for_consistency(partition: Partition, value: s
 def test_an_export_has_the_warning_only_in_the_minority(partition: Partition) -> None:
     _, old_export, warnings = run_client(partition.former_leader, "meshcron export")
     assert warnings == [f"warning: {STALE_WARNING}"]
-    expected = (0, old_export.replace("echo old", "echo new"), list[str]())
-    wait_for(lambda: run_client(partition.majority[1], "meshcron export") == expected, "an export without a warning")
+    expected = (0, old_export.partition("jobs:")[2].replace("echo old", "echo new"), [])
+    assert "echo new" in expected[1]
+
+    def is_current() -> bool:
+        code, export, warnings = run_client(partition.majority[1], "meshcron export")
+        return (code, export.partition("jobs:")[2], warnings) == expected  # the checksums before the jobs differ
+
+    wait_for(is_current, "an export without a warning")
 
 
 @pytest.mark.parametrize("path", ["/ui/", "/ui/jobs", "/ui/jobs/report"])
