@@ -185,7 +185,10 @@ def test_after_a_power_cut_a_write_waits_only_briefly(is_replica_on, wait_us):
             (Successor, "on_write_proposed", "self.forget(turn)", "pass"),
             "49: the acknowledged writes ['write2'] are lost",
         ),
-        ((Keeper, "keep", "elif is_news:", "elif not self._start_over('', turn):"), "49: ['write1'] were given up"),
+        (
+            (Keeper, "keep", "if row != self._newer.kept:", "if not self._start_over('', turn):"),
+            "49: ['write1'] were given up",
+        ),
     ],
     ids=["a write ends the succession", "a replica keeps its data"],
 )
