@@ -159,7 +159,7 @@ def test_a_restore_drill_does_not_disturb_the_running_cluster(agent, tmp_path, s
     cli("backup", file, "--data-dir", agent.directory)
     production = agent.call("GET", "/v1/")["mesh"]
     assert "still runs on one" in restore(file, tmp_path / "drill", "--key-file", key_file, "--yes", code=1)
-    assert "stop the agent" in restore(file, agent.directory, "--yes", "--as-new-cluster", code=1)
+    assert "stop that agent" in restore(file, agent.directory, "--yes", "--as-new-cluster", code=1)
     assert not (tmp_path / "drill").exists()
 
     restore(file, tmp_path / "drill", "--key-file", key_file, "--yes", "--as-new-cluster")
