@@ -30,7 +30,7 @@ An idle worker does not, so that its disks can sleep. It has no data that a rest
 """
 
 BUSY_SAVE_US = SECOND_US
-"""The same for a replica that writes to its disk anyway."""
+"""How often a replica that writes to its disk anyway stores that it has a leader."""
 
 ELECTION_US = 10 * SECOND_US
 """A shorter time without a leader is a failover, and no gap. A restart of the agent is always one."""
