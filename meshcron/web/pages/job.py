@@ -26,7 +26,7 @@ from meshcron.service.schema import fields, forms
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
-from meshcron.web import confirmations, job_status, saved_advice
+from meshcron.web import confirmations, job_status, pause_form, saved_advice
 from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
 from meshcron.web.problems import problems_of
@@ -35,7 +35,7 @@ from meshcron.web.widgets import chain, charts, job_summary, links, where
 from meshcron.web.widgets.form_fields import FormFields, message
 from meshcron.web.widgets.job_fields import variables
 from meshcron.web.widgets.markup import Markup, join, tag
-from meshcron.web.widgets.text import DELETION, Times, end_of_pause, schedule_words
+from meshcron.web.widgets.text import DELETION, Times, schedule_words
 
 RUNS_SHOWN = 15
 NEXT_SHOWN = 5
@@ -131,9 +131,10 @@ class JobPage(Page):
                 await set_disabled(service, self.caller, name, disabled=action == "disable")
                 self.go(saved_advice.after_toggle(service, links.job_url(name), [name]))
             case "pause" | "resume" as action:
-                end_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
-                await pause_job(service, self.caller, name, end_us)
-                self.go(links.job_url(name))
+                end_us = pause_form.submitted_end(self, name, links.job_url(name)) if action == "pause" else 0
+                if end_us is not None:
+                    await pause_job(service, self.caller, name, end_us)
+                    self.go(links.job_url(name))
             case "wait":
                 now_us = self.context.wall_clock_us()
                 await acknowledge(self.job_cache, self.caller, name, form.get("run_id", ""), now_us)

@@ -12,7 +12,7 @@ from meshcron.web.pages import jobs
 from tests.unit.web.conftest import hidden
 from tests.unit.web.reading import listed, page, words
 
-WITHOUT_DRAFT = {"login.html", "link.html", "remember.html", "pause_jobs.html"}
+WITHOUT_DRAFT = {"login.html", "link.html", "remember.html"}
 """The pages that sign in, and a page that only a POST can show."""
 
 

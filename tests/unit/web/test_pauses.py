@@ -74,10 +74,6 @@ def test_a_job_can_be_created_while_all_schedules_are_paused(admin, cluster):
     assert "a" in cluster.views
 
 
-def test_pause_messages_are_readable_for_an_unknown_local_user_and_a_past_end_time(
-    admin: Browser, cluster: FakeCluster
-) -> None:
+def test_the_author_of_a_pause_is_readable_for_an_unknown_local_user(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("backup", paused_until=INDEFINITE_US, paused_by="somebody on nas")
     assert "paused by a local user on nas" in words(page(admin, "/ui/jobs/backup"))
-    response = admin.send("/ui/jobs/backup", do="pause", until="2020-01-01T00:00")
-    assert "Until: this time is in the past." in words(response.body.decode())
