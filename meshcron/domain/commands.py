@@ -166,12 +166,16 @@ class PutResource(Struct, frozen=True, tag="put_resource"):
     """Compare-and-swap: if set, the write fails unless exactly this resource is stored. Not written to the log."""
     has_new_connection: bool = False
     """As in the entry `ResourcePut`."""
+    if_revision: int | None = None
+    """The client's condition (resource_revisions.py). Unlike `replaces`, it is not failed by other resources."""
 
 
 class DeleteResource(Struct, frozen=True, tag="delete_resource"):
     kind: ResourceKind
     name: str
     actor: str = ""
+    if_revision: int | None = None
+    """As in `PutResource`."""
 
 
 class UseInvitation(Struct, frozen=True, tag="use_invitation"):
