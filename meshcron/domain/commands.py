@@ -168,6 +168,8 @@ class PutResource(Struct, frozen=True, tag="put_resource"):
     """As in the entry `ResourcePut`."""
     if_revision: int | None = None
     """The client's condition (resource_revisions.py). Unlike `replaces`, it is not failed by other resources."""
+    changed_fields: tuple[str, ...] = ()
+    """The names of the fields that this changes, for the audit log. The core cannot compare encrypted values."""
 
 
 class DeleteResource(Struct, frozen=True, tag="delete_resource"):
