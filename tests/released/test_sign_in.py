@@ -45,7 +45,7 @@ def assert_one_link_admits_one_browser(agent: MeshAgent, name: str) -> Browser:
     headers = {"Cookie": phone.cookie, "Origin": agent.url}
     for path in ("/v1/pause", "/v1/unpause"):
         assert phone._client("POST", path, headers=headers).status == 200
-    assert agent.call("GET", "/v1/audit")[0]["who"] == devices(agent)[name]["name"]
+    assert agent.call("GET", "/v1/audit")[0]["who"].removesuffix(" (local token)") == devices(agent)[name]["name"]
     return phone
 
 

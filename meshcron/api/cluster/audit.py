@@ -34,8 +34,10 @@ class AuditHandler(Handler):
         Section.MONITORING,
         "admin",
         "List the audit log, newest first",
-        Parameter("name", Annotated[str, about("The name of the changed job or other object.")]),
-        Parameter("who", Annotated[str, about("The name of a token or user.")]),
+        Parameter(
+            "name", Annotated[str, about("A job, machine or other object, in any letter case. Follows renames.")]
+        ),
+        Parameter("who", Annotated[str, about("A token with its devices, a device or a user, in any letter case.")]),
         Parameter("action", Annotated[str, about("A prefix of the action, such as job or job.delete.")]),
         *PAGING,
     )

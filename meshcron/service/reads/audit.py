@@ -11,7 +11,8 @@ from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.formats.audit import VIA, Record
 from meshcron.pacing import paced
-from meshcron.service.caller import LOCAL, split_local
+from meshcron.service.caller import LOCAL, LOCAL_TOKEN, split_device, split_local
+from meshcron.service.reads.audit_names import NameFilter, joined_machine
 from meshcron.service.schema.job_files import compact
 from meshcron.service.schema.json_types import about
 from meshcron.service.schema.query import INDEX_MAX, Query
@@ -28,7 +29,7 @@ class AuditEntry(Struct, frozen=True):
 
     id: int
     at: str
-    who: str
+    who: Annotated[str, about("The name of a token or user. A remembered device is `DEVICE (TOKEN)`.")]
     user: Annotated[str, about("With the local token: the Unix user that the client reported. Not verified.")]
     address: str
     agent: str
@@ -40,15 +41,20 @@ class AuditEntry(Struct, frozen=True):
 
 
 async def search(service: Service, query: Query, count: int) -> list[AuditEntry]:
-    """The newest changes that pass the filters `before`, `name`, `who` and `action`."""
+    """The newest changes that pass the filters `before`, `name`, `who` and `action`, in any letter case."""
     before = query.whole("before", 1) or INDEX_MAX
-    name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
-    found: list[AuditEntry] = []
-    async for record in paced(records_before(service, before)):
+    name, who, action = ((query.text(key) or "").strip().casefold() for key in ("name", "who", "action"))
+    name_filter, found = NameFilter(name), list[AuditEntry]()
+    # The renames that lead to a name may be on an earlier page.
+    async for record in paced(records_before(service, INDEX_MAX if name else before)):
         if len(found) == count:
             break
-        if name in {"", record.note.name} and (entry := entry_of(record)).action.startswith(action):
-            found += [entry] if who in {"", entry.who, entry.user} else []
+        if (name and not name_filter.take(record.note)) or record.index >= before:
+            continue
+        entry = entry_of(record)
+        authors = (entry.who, entry.user, *split_device(entry.who), joined_machine(record.note))
+        if entry.action.startswith(action) and (not who or who in map(str.casefold, authors)):
+            found.append(entry)
     return found
 
 
@@ -74,7 +80,7 @@ def entry_of(record: Record) -> AuditEntry:
         action, name = action.replace("secret", "secrets_key"), ""
     if action.startswith(CLUSTER_KEY):
         action, name = f"{CLUSTER_KEY}.rotate", ""
-    who, user = ("local token", split_local(who)[1]) if who.startswith(LOCAL) else (who, "")
+    who, user = (LOCAL_TOKEN, split_local(who)[1]) if who.startswith(LOCAL) else (who, "")
     return AuditEntry(
         record.index, instant_text(note.wall_us), who, user, address, agent, action, name, note.detail, fields
     )

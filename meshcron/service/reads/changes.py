@@ -16,6 +16,7 @@ from meshcron.pacing import paced
 from meshcron.service.caller import Caller
 from meshcron.service.edits import NOT_EDITS
 from meshcron.service.reads.audit import entry_of, records_before
+from meshcron.service.reads.audit_names import renamed_from
 from meshcron.service.reads.executions import DISK_POLL_SECONDS
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Time, about
@@ -33,7 +34,7 @@ class JobChange(Struct, frozen=True):
 
     id: int
     at: Time
-    who: Annotated[str, about("The name of a token or user.")]
+    who: Annotated[str, about("The name of a token or user. A remembered device is `DEVICE (TOKEN)`.")]
     action: Annotated[str, about("create, change, rename or delete.")]
     name: Annotated[str, about("The name of the job after this change.")]
     detail: str
@@ -85,7 +86,7 @@ async def steps(service: Service) -> AsyncIterator[Step]:
         if all(definition.listed for definition in (old, new) if definition):
             yield Step(record, action, job, old, new)
         if action == "rename":
-            earlier[name], earlier[record.note.detail.removeprefix("from ")] = Identity(name), job
+            earlier[name], earlier[renamed_from(record.note)] = Identity(name), job
 
 
 def _renamed(job: Job, name: str, identity: Callable[[str], Identity]) -> Job:
@@ -112,12 +113,16 @@ def obstacle(step: Step) -> str:
 
 
 async def job_changes(service: Service, caller: Caller, query: Query, count: int) -> list[JobChange]:
-    """The newest changes that pass the filters `before`, `name` and `action`. Old values can contain passwords."""
-    before, name, action = query.whole("before", 1) or INDEX_MAX, query.text("name"), query.text("action")
+    """The newest changes that pass the filters `before`, `name` and `action`. Old values can contain passwords.
+
+    The letter case of `name` counts only if a job has exactly that name, because its page lists only its own changes.
+    """
+    before, name, action = query.whole("before", 1) or INDEX_MAX, query.text("name") or "", query.text("action")
+    fold: Callable[[str], str] = str if service.job_uid(name) else str.casefold
     actions = (fields.choice(*ACTIONS)(action, "action"),) if action else ACTIONS
     found: list[JobChange] = []
     async for step in steps(service):
-        if step.record.index >= before or step.action not in actions or (name and name != step.job.name):
+        if step.record.index >= before or step.action not in actions or (name and fold(name) != fold(step.job.name)):
             continue
         entry = entry_of(step.record)
         if step.old and step.new and not entry.fields:  # an acknowledgment

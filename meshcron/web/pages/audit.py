@@ -9,6 +9,7 @@ from msgspec import Struct
 from meshcron.domain.tag_words import machine_of
 from meshcron.pacing import paced
 from meshcron.service.actions.reverts import preview, revert
+from meshcron.service.caller import split_device
 from meshcron.service.reads.audit import AuditEntry, search
 from meshcron.service.reads.changes import job_changes
 from meshcron.service.schema.query import Query
@@ -67,6 +68,7 @@ class AuditPage(Page):
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked={key: self.query.text(key) or "" for key in ("name", "who")},
             machine_of=machine_of,
+            split_device=split_device,
         )
 
 

@@ -299,7 +299,7 @@ def test_a_browser_cannot_claim_a_unix_user(browser: Browser, cluster: FakeClust
     assert (browser.press(path, name="phone") if body else browser.get(path)).status == 303
     headers = {"Cookie": browser.cookie, "Origin": f"http://127.0.0.1:{port}", UNIX_USER: "root"}
     assert browser._client("POST", "/v1/pause", headers=headers).status == 200
-    pause, name = cluster.commands[-1][0], devices(cluster)[0].name if body else ""
+    pause, name = cluster.commands[-1][0], f"{devices(cluster)[0].name} (local token)" if body else ""
     assert isinstance(pause, SetPaused)
     assert (pause.by, pause.actor) == (name or "somebody on agent1", f"{name or 'local node-1'}@127.0.0.1")
 
