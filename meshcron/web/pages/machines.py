@@ -12,6 +12,7 @@ from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.quorum import possible_leaders, tolerated_losses
 from meshcron.domain.results import FAILURES
+from meshcron.errors import Forbidden
 from meshcron.formats.invitation_code import COMMAND
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
@@ -45,13 +46,16 @@ LABELS_MAX, LABEL_CHARS_MAX = 8, 12
 
 
 class MachinesPage(Page):
-    """`/ui/machines`."""
+    """`/ui/machines`, and `/ui/machines?invitation=`, which shows a new invitation."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "admin"}
     HERE = "Machines"
     NEEDS_HEALTH = False  # it must show the machines whose version keeps the cluster from having a leader
 
     async def get(self) -> None:
+        if sealed := self.query.text("invitation"):
+            self._show_invitation(sealed)
+            return
         service, times = self.context.service, self.times()
         members, problem, agent = (
             service.cluster.member_views(),
@@ -84,24 +88,36 @@ class MachinesPage(Page):
         )
 
     async def post(self) -> None:
-        """Creates an invitation and shows its code once, or revokes an invitation."""
+        """Creates an invitation or revokes one. No agent stores the code, so the redirect carries it, encrypted."""
         form = self.form()
         match form.get("do"):
             case "invite":
                 invitation, code = await self.context.members.invite(self.caller)
-                self.show_page(
-                    "invitation.html",
-                    "Add a machine",
-                    invitation=invitation,
-                    command=f"{COMMAND} -",
-                    code=code,
-                    prerequisite=self.context.members.prerequisite(),
-                )
+                sealed = self.context.authenticator.tickets.seal(f"{invitation.id} {code}", self._form_key())
+                self.go(links.page_url("machines", invitation=sealed))
             case "revoke":
                 await self.context.members.revoke_invitation(self.caller, form.get("id", ""))
                 self.go(links.page_url("machines"))
             case _:
                 raise unknown_action()
+
+    def _show_invitation(self, sealed: str) -> None:
+        """Shows the code while its invitation is open, and only to the session that has created it."""
+        self.check_role("admin")
+        members, agent = self.context.members, self.context.service.cluster.agent_view()
+        id_, _, code = self.context.authenticator.tickets.unseal(sealed, self._form_key()).partition(" ")
+        if not id_:
+            raise Forbidden("only the session that has created an invitation can see its code. Try: create another")
+        invitation = next((invitation for invitation in members.invitations() if invitation.id == id_), None)
+        self.show_page(
+            "invitation.html",
+            "Add a machine",
+            invitation=invitation,
+            is_open=invitation and invitation.state(agent.fingerprint, self.context.wall_clock_us()) == "open",
+            command=f"{COMMAND} -",
+            code=code,
+            prerequisite=members.prerequisite(),
+        )
 
     def _row(self, member: MemberView, window: Window, times: text.Times) -> Markup:
         runs = self._runs(member.name, times.now_us)

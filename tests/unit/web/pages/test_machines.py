@@ -103,9 +103,10 @@ def test_the_machines_page_shows_the_load_of_each_machine_that_reports_it(admin)
     assert "agent2 10.0.0.2 online voter role= web 0 0 ms" in text
 
 
-def test_an_invitation_is_shown_once_and_can_be_revoked(visit, cluster):
+def test_an_invitation_is_listed_without_its_code_and_can_be_revoked(visit, cluster):
     admin = visit(gate_key=lambda: b"g" * 32).sign_in("admin")
-    command, code = re.findall(r'<pre class="type">(.*?)</pre>', admin.send("/ui/machines", do="invite").body.decode())
+    shown = page(admin, admin.send("/ui/machines", do="invite").headers["Location"])
+    command, code = re.findall(r'<pre class="type">(.*?)</pre>', shown)
     assert (command, code[:4]) == ("meshcron install --invite -", "mi1-")
     (invitation,) = admin.get("/v1/invitations").json
     assert (invitation["state"], invitation["uses"], invitation["created_by"]) == ("open", 1, "admin@127.0.0.1")
