@@ -3,28 +3,37 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
+from http import HTTPStatus
 from typing import ClassVar, NamedTuple
 
-from meshcron.domain.model import Job, has_tags, without_counts
+from msgspec import MsgspecError, json
+
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.model import Job
+from meshcron.domain.reasons import shortlist
+from meshcron.domain.removals import Machine, depends_on
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
-from meshcron.service.cluster_views import MemberView
+from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.health.holds import NOTED
 from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.schema import fields
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes, Note
 from meshcron.service.timeline import RunSummary, run_of
-from meshcron.web.page import Page, unknown_action
+from meshcron.web import pause_form
+from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages.history import Filter, RunSearch
 from meshcron.web.pages.machines import host_tag, machine_states, pauses_of
 from meshcron.web.widgets import links, where
 from meshcron.web.widgets.form_fields import FormFields
-from meshcron.web.widgets.text import end_of_pause, schedule_words
+from meshcron.web.widgets.text import schedule_words
 
 JOBS_SHOWN = 100
 RUNS_SHOWN = 15
+DEPENDENT_JOBS_SHOWN = 20
 
 
 class MachineJob(NamedTuple):
@@ -51,12 +60,11 @@ class MachinePage(Page):
 
     async def _show(self, name: str, form: FormFields) -> None:
         service, now_us, member = self.context.service, self.context.wall_clock_us(), self._member(name)
-        attributes = host_tag(member) | member.facts
+        machine = _machine(member)
         matching = [
             job_attributes
             async for job_attributes in paced(self.job_cache.jobs())
-            if not job_attributes.job.is_monitor
-            and has_tags(without_counts(job_attributes.job.tags), member.tags, attributes)
+            if not job_attributes.job.is_monitor and machine.matches(job_attributes.job.tags)
         ]
         notes, statuses = MachineNotes(service), self.job_cache.statuses(now_us)
         search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us, self.job_errors)
@@ -66,6 +74,7 @@ class MachinePage(Page):
             where=where,
             member=member,
             form=form,
+            shown_tags=json.encode(member.assigned_tags).decode(),
             own_tag=_own_tag(member),
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
@@ -87,31 +96,16 @@ class MachinePage(Page):
                 await self.context.members.wake(self.caller, name)
                 self.go(f"{links.machine_url(name)}?waking=1")
             case "pause":
-                end_us = end_of_pause(form["until"], self.times()) if form.get("until") else 0
-                await pause_schedules(service, self.caller, end_us, tag=_own_tag(member), allow_new_jobs=False)
-                self.go(links.machine_url(name))
+                await self._pause(member)
             case "resume":
                 await resume_schedules(service, self.caller, tag=_own_tag(member))
                 self.go(links.machine_url(name))
-            case "tag":
+            case "tag" | "untag":
                 self.check_role("admin")
-                await self._set_tags(name, form.get("tags", ""))
-            case "untag":
-                self.check_role("admin")
-                await self.context.members.assign_tags(
-                    self.caller, name, fields.tag_changes({form.get("key", ""): None})
-                )
-                self.go(links.machine_url(name))
+                await self._change_tags(member, form)
             case "ask-remove":
                 self.check_role("admin")
-                holders = service.catalog.holders
-                effect = (
-                    "It gets no new runs and leaves the cluster permanently. If it is a voter, another machine takes "
-                    "its place. To join again, it needs an empty data directory."
-                )
-                if any(member.name == holder.name for uid in holders.by_job for holder in holders.of(uid)):
-                    effect += " While it is cut off, it keeps running its standalone jobs: stop its agent."
-                self.confirm(f"Remove {name}?", effect, "Remove", links.machine_url(name), {"do": "remove"})
+                await self._ask_remove(member)
             case "remove":
                 self.check_role("admin")
                 await self.context.members.remove(self.caller, name)
@@ -119,10 +113,52 @@ class MachinePage(Page):
             case _:
                 raise unknown_action()
 
-    async def _set_tags(self, name: str, typed: str) -> None:
-        """After an error, the form keeps its text."""
+    async def _pause(self, member: MemberView) -> None:
+        """The page offers Pause only without a pause, so an existing one is news to the user, and must stay."""
+        service, tag, url = self.context.service, _own_tag(member), links.machine_url(member.name)
+        if (end_us := pause_form.submitted_end(self, member.name, url)) is None:
+            return
+        until_us, pauses = 0 if end_us == INDEFINITE_US else end_us, pauses_of(service, member, self.times().now_us)
+        if any(pause.tag == tag and pause.until_wall_us != until_us for pause in pauses):
+            why = f"{member.name} was paused in the meantime, with another end"
+            self.set_status(HTTPStatus.CONFLICT)
+            pause_form.ask_end(self, member.name, url, error=InvalidRequest("until", why, "go back to see that pause"))
+            return
+        await pause_schedules(service, self.caller, until_us, tag=tag, allow_new_jobs=False)
+        self.go(url)
+
+    async def _ask_remove(self, member: MemberView) -> None:
+        name, holders = member.name, self.context.service.catalog.holders
+        effect = (
+            "It gets no new runs and leaves the cluster permanently. If it is a voter, another machine takes "
+            "its place. To join again, it needs an empty data directory."
+        )
+        if any(name == holder.name for uid in holders.by_job for holder in holders.of(uid)):
+            effect += " While it is cut off, it keeps running its standalone jobs: stop its agent."
+        jobs = shortlist(await self._dependent_jobs(member), DEPENDENT_JOBS_SHOWN)
+        warning = jobs and f"These jobs cannot run without {name}: {jobs}. Change or delete them."
+        self.confirm(f"Remove {name}?", effect, "Remove", links.machine_url(name), {"do": "remove"}, warning)
+
+    async def _dependent_jobs(self, member: MemberView) -> list[str]:
+        """The names of the enabled jobs that cannot run without a machine."""
+        members, leaving = self.context.service.cluster.member_views(), _machine(member)
+        staying = [
+            _machine(other) for other in members if other.name != member.name and other.status in {ALIVE, FAILED}
+        ]
+        jobs = (attributes.job for attributes in self.job_cache.jobs())
+        return [
+            job.name
+            async for job in paced(jobs)
+            if not job.disabled and depends_on(job.tags, job.needs, leaving, staying)
+        ]
+
+    async def _change_tags(self, member: MemberView, form: Form) -> None:
+        """Sets the typed tags, or removes one. After an error, the form keeps its text."""
+        name, typed = member.name, form.get("tags", "")
         try:
-            await self.context.members.assign_tags(self.caller, name, _tag_changes(typed))
+            changes = _tag_changes(typed) if form["do"] == "tag" else fields.tag_changes({form.get("key", ""): None})
+            _check_unchanged(changes, _shown_tags(form), member.assigned_tags)
+            await self.context.members.assign_tags(self.caller, name, changes)
         except (InvalidRequest, Conflict) as error:
             self.set_status(self.context.refusal(error, self.request.headers).status)
             await self._show(name, FormFields({"tags": typed}, {"tags": error}))
@@ -165,6 +201,26 @@ def _tag_changes(typed: str) -> dict[str, str | None]:
     if not pairs:
         raise InvalidRequest("tags", "enter at least one tag", "use the form role=web")
     return fields.tag_assignments(pairs)
+
+
+def _shown_tags(form: Form) -> dict[str, str]:
+    """The assigned tags that the user saw when submitting a form. Raises InvalidRequest."""
+    try:
+        return json.decode(form.get("shown", "{}"), type=dict[str, str])
+    except MsgspecError:
+        raise InvalidRequest("tags", "the form is damaged", "submit it again") from None
+
+
+def _check_unchanged(changes: Mapping[str, str | None], shown: Mapping[str, str], assigned: Mapping[str, str]) -> None:
+    """Raises Conflict if a change would undo one that the user has not seen."""
+    for key, wanted in changes.items():
+        if (value := assigned.get(key)) not in {shown.get(key), wanted}:
+            change = f"removed the tag {key}" if value is None else f"set {key}={value}"
+            raise Conflict("tags", f"another user has {change} in the meantime", "repeat your change to override that")
+
+
+def _machine(member: MemberView) -> Machine:
+    return Machine(member.name, member.tags, member.facts)
 
 
 def _own_tag(member: MemberView) -> str:
