@@ -10,9 +10,8 @@ from msgspec.structs import replace
 from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_FAILURES, SECOND_US
 from meshcron.domain.model import Job, has_tags
 from meshcron.domain.moments import moment_of
-
-UNKNOWN_USER = "somebody"
-"""The stored name of a user who has a machine's local token and reported no Unix user."""
+from meshcron.domain.reasons import UNKNOWN_USER as UNKNOWN_USER  # noqa: PLC0414
+from meshcron.domain.reasons import author as author  # noqa: PLC0414
 
 
 class Paused(Struct, frozen=True, omit_defaults=True):
@@ -65,12 +64,6 @@ def paused_by_failures(job: Job, count: int) -> Job:
 def pausing_failures(job: Job) -> str:
     """The failures that have paused a job, such as `3 failed runs in a row`; "" if it is not paused for that reason."""
     return job.paused_by.removeprefix(PAUSED_BY_FAILURES) if job.paused_by.startswith(PAUSED_BY_FAILURES) else ""
-
-
-def author(by: str) -> str:
-    """The stored author of a pause, for display: `somebody on nas` becomes `a local user on nas`."""
-    user, on, machine = by.partition(" on ")
-    return f"a local user{on}{machine}" if user == UNKNOWN_USER else by
 
 
 def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:

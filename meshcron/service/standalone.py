@@ -9,8 +9,8 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.pauses import author, time_words
-from meshcron.domain.reasons import NO_REPORT
+from meshcron.domain.pauses import time_words
+from meshcron.domain.reasons import NO_REPORT, author
 from meshcron.domain.standalone import Holder
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.service import Service
