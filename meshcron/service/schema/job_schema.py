@@ -130,6 +130,7 @@ class JobHealthJson(TypedDict):
     """Whether the job's work is being done. The command line, the web UI and the metrics show this status."""
 
     status: Annotated[str, one_of(*WORDS)]
+    also: NotRequired[Annotated[Sequence[str], about("The other statuses that apply, such as paused beside failed.")]]
     reason: Annotated[str, about("A sentence that says why. Its times are in UTC.")]
     reason_parts: NotRequired[Annotated[Sequence[str], about("The reason as text and RFC 3339 times, alternately.")]]
     needs_attention: Annotated[bool, about("The job has a problem that nobody has acknowledged.")]

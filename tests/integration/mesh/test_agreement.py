@@ -680,6 +680,11 @@ def statuses(report):
         yield f"ls --status {status}", [row[0] for row in report.cli("ls", "--status", status)], names
         yield f"?health={status}", [job["name"] for job in agent.call("GET", f"/v1/jobs?health={status}")], names
         yield f"page of {status}", sorted(on_page(f"/ui/jobs?status={status}")), names
+    for status, names in {"paused": ["forgotten"], "running": ["hung"]}.items():  # both are overdue too
+        found = agent.call("GET", f"/v1/jobs?health_includes={status}")
+        yield f"ls --status {status}", [row[0] for row in report.cli("ls", "--status", status)], names
+        yield f"?health_includes={status}", [job["name"] for job in found], names
+        yield f"page of {status}", sorted(on_page(f"/ui/jobs?status={status}")), names
 
 
 @pytest.mark.named

@@ -68,7 +68,7 @@ def test_ls_sends_its_filters_as_query_parameters(cli: Any, agent: Any) -> None:
     assert agent.requests[-1].query == {
         "tags[role]": ["a b&c"],
         "q": ["back"],
-        "health": ["failed"],
+        "health_includes": ["failed"],
         "disabled": ["true"],
     }
     assert result.stderr == "No jobs match these filters. Try: meshcron ls\n"

@@ -88,7 +88,7 @@ def test_pause_and_resume_the_selected_jobs(admin, cluster):
     assert not cluster.commands
     assert send(do="pause", until="").status == 303
     assert [view.job.paused_until for view in cluster.views.values()] == [INDEFINITE_US, 0, INDEFINITE_US]
-    assert listed(admin, "/ui/jobs?status=paused") == ["a"]
+    assert listed(admin, "/ui/jobs?status=paused") == ["a", "c"]
     send(do="resume")
     assert not any(view.job.paused_until for view in cluster.views.values())
 
