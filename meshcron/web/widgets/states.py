@@ -13,7 +13,7 @@ from meshcron.domain.results import FAILURES, warning_words
 from meshcron.domain.standalone import LocalJob
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import awaited_machines
-from meshcron.service.timeline import Part, RunSummary
+from meshcron.service.timeline import DELAY_SHOWN_US, Part, RunSummary
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.text import Times
 
@@ -109,6 +109,13 @@ def as_of(run: RunSummary, times: Times) -> Markup:
     if not run.as_of_us:
         return Markup()
     return tag("small", f"{'backfill ' if run.is_backfill else ''}{times.as_of(run.as_of_us)}", class_="as-of")
+
+
+def late_start(run: RunSummary, times: Times) -> Markup:
+    """For a list of runs by their scheduled times: when a run started, if that was much later."""
+    if run.started_us - run.due_us <= DELAY_SHOWN_US:
+        return Markup()
+    return tag("small", f"started {times.recent(run.started_us)}", class_="as-of")
 
 
 def plain(state: str, warning_code: int | None) -> str:

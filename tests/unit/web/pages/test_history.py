@@ -89,7 +89,7 @@ def test_the_date_filter_includes_its_first_and_last_day_in_local_time(admin, cl
     assert found(admin, "to=1950-01-01") == found(admin, "from=2031-01-01&to=2031-01-01") == []
     assert "Results per half hour Mon 31 Dec 2029," in words(page(admin, "/ui/history?from=2029-12-31&to=2029-12-31"))
     assert "Results per" not in page(admin, "/ui/history?from=2029-12-01")
-    assert "The range ends before it begins." in page(admin, "/ui/history?from=2030-01-01&to=2029-12-31")
+    assert "The range ends before it begins." in admin.get("/ui/history?from=2030-01-01&to=2029-12-31").body.decode()
 
 
 @pytest.mark.parametrize("query", ["from=yesterday", "to=2030-02-30", "from=2030-01-01T10:00", "to=9999-12-31"])
