@@ -147,3 +147,11 @@ def test_a_disabled_job_needs_no_attention(admin, cluster):
     cluster.add_job("backup", disabled=True)
     assert "Nothing needs attention." in page(admin, "/ui/")
     assert shown(admin) == (False, False, 0, 0)
+
+
+@pytest.mark.parametrize("early_us", [0, 2_000_000])
+@pytest.mark.parametrize("path", ["/ui/", "/ui/jobs/backup"])
+def test_a_run_that_is_recorded_as_missed_before_it_is_due_was_missed_just_now(admin, cluster, path, early_us):
+    miss(cluster)
+    cluster.wall_us = cluster.rows[-1].scheduled_wall_us - early_us
+    assert "missed a run just now on nas" in words(page(admin, path))
