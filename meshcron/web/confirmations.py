@@ -24,13 +24,25 @@ VERBS = MappingProxyType(
     }
 )
 
-_DONE = re.compile(rf"({'|'.join(VERBS)})-([0-9]{{1,6}})-([0-9]{{1,10}})")
-"""The value of `?done=`: the action, the number of jobs, and the time in seconds."""
+UNCHANGED = MappingProxyType(
+    {
+        "pause": ("job was already paused", "jobs were already paused"),
+        "resume": ("job had no pause of its own", "jobs had no pause of their own"),
+        "enable": ("job was already enabled", "jobs were already enabled"),
+        "disable": ("job was already disabled", "jobs were already disabled"),
+        "delete": ("job was already deleted", "jobs were already deleted"),
+    }
+)
+"""Why an action leaves one job, or several, unchanged."""
+
+_DONE = re.compile(rf"({'|'.join(VERBS)})-([0-9]{{1,6}})-([0-9]{{1,10}})(?:-([0-9]{{1,6}}))?")
+"""The value of `?done=`: the action, the number of changed jobs, the time in seconds, and the number of other jobs."""
 
 
-def url_after(page: Page, url: str, action: str, names: Sequence[str]) -> str:
-    """`url`, with the confirmation of this action instead of an earlier one."""
-    done = ("done", f"{action}-{len(names)}-{page.context.wall_clock_us() // SECOND_US}")
+def url_after(page: Page, url: str, action: str, names: Sequence[str], *, unchanged: int = 0) -> str:
+    """`url`, with the confirmation of this action instead of an earlier one. `names` are the jobs that it changed."""
+    others = f"-{unchanged}" if unchanged else ""
+    done = ("done", f"{action}-{len(names)}-{page.context.wall_clock_us() // SECOND_US}{others}")
     return _replaced(url, [done, ("job", names[0])] if len(names) == 1 else [done])
 
 
@@ -49,6 +61,8 @@ def shown(page: Page) -> str:
     """The confirmation that the URL asks for, or "". It has a time, because the page may stay open for days."""
     if not (found := _DONE.fullmatch(page.query.text("done") or "")):
         return ""
+    action, changed, seconds, unchanged = found.groups()
     name = page.query.text("job") or ""
-    jobs = name if page.context.service.catalog.named(name) else plural(int(found[2]), "job")
-    return f"{VERBS[found[1]]} {jobs} ({page.times().recent(int(found[3]) * SECOND_US)})."
+    jobs = name if page.context.service.catalog.named(name) else plural(int(changed), "job")
+    others = f" {plural(int(unchanged), *UNCHANGED[action])}." if unchanged and action in UNCHANGED else ""
+    return f"{VERBS[action]} {jobs} ({page.times().recent(int(seconds) * SECOND_US)}).{others}"

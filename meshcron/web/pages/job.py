@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import ClassVar
 
 from meshcron.containment import Contained
@@ -11,12 +12,13 @@ from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, Forbidden, InvalidRequest, MeshcronError, UnknownJob
+from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownJob
 from meshcron.formats.api_constants import ENABLE_PINGS, ping_example
+from meshcron.service.actions.deletion import check_deletion
 from meshcron.service.actions.jobs import acknowledge, delete_job, rename_job, set_disabled
 from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
-from meshcron.service.actions.runs import allowed_machines, run_job
+from meshcron.service.actions.runs import allowed_machines, check_run, run_job
 from meshcron.service.health.holds import awaited_machines
 from meshcron.service.health.status import Statuses
 from meshcron.service.job_metadata import is_managed
@@ -52,11 +54,11 @@ class JobPage(Page):
         """Shows the job. If that fails, the page still has the cause and the buttons that repair the job."""
         await self._show_contained(name)
 
-    async def _show_contained(self, name: str, run_error: MeshcronError | None = None) -> None:
+    async def _show_contained(self, name: str, run_errors: Mapping[str, Markup] | None = None) -> None:
         advice = await saved_advice.shown(self, name)
         attributes, statuses = self._attributes(name), self.job_cache.statuses(self.context.wall_clock_us())
         with Contained(attributes.job.name, statuses.errors):
-            await self._show(attributes, statuses, advice, run_error)
+            await self._show(attributes, statuses, advice, run_errors or {})
             return
         self.show_page("job_with_error.html", attributes.job.name, job=attributes.job, status=statuses.of(attributes))
 
@@ -65,9 +67,9 @@ class JobPage(Page):
         attributes: JobAttributes,
         statuses: Statuses,
         advice: list[tuple[str, str, str]],
-        run_error: MeshcronError | None,
+        run_errors: Mapping[str, Markup],
     ) -> None:
-        """With a `run_error`, the form "Run with" is open and has the input of this request."""
+        """With `run_errors`, by field, the form "Run with" is open and has the input of this request."""
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
@@ -103,8 +105,8 @@ class JobPage(Page):
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
             place=where.found(job, service.cluster.member_views(), has_leader=has_leader),
             machines=allowed_machines(service, self.caller, job),
-            run_with=self.form() if run_error else {},
-            run_error=message(run_error, "env") if run_error else "",
+            run_with=self.form() if run_errors else {},
+            run_errors=run_errors,
             notes=MachineNotes(service).of(view.uid),
             notes_shown=NOTES_SHOWN,
             seen=mark_of(job),
@@ -153,18 +155,21 @@ class JobPage(Page):
                 raise unknown_action()
 
     async def _run(self, name: str, form: Form) -> None:
-        """After an error in the variables, the form keeps its input."""
+        """After an error, the form "Run with" keeps its input, and has the error beside the field that caused it."""
+        service, machines = self.context.service, (form["on"],) if form.get("on") else ()
+        field = "env"
         try:
             env = forms.run_form({"env": variables(form.get("env", ""))})
+            check_run(service, self.caller, name, env, ())
+            field = "on"  # the variables are valid
             if asks_first(self, [name], links.job_url(name), [(key, form.get(key, "")) for key in ("env", "on")]):
                 return
-            machines = (form["on"],) if form.get("on") else ()
-            started = await run_job(self.context.service, self.caller, name, env=env, on=machines)
-        except (InvalidRequest, Forbidden) as error:
-            if not form.get("env"):
+            started = await run_job(service, self.caller, name, env=env, on=machines)
+        except (InvalidRequest, Forbidden, Conflict) as error:
+            if "env" not in form:  # the button "Run now"
                 raise
             self.set_status(self.context.refusal(error, self.request.headers).status)
-            await self._show_contained(name, error)
+            await self._show_contained(name, {field: message(error, field)})
         else:
             self.go(links.page_url("runs", started.run_id, job=name))
 
@@ -185,9 +190,7 @@ class JobPage(Page):
 
     def _confirm_delete(self, view: JobView) -> None:
         name = view.job.name
-        if view.dependents:
-            why = f"other jobs run after {name!r}: {', '.join(view.dependents)}"
-            raise Conflict("", why, "delete or change them first")
+        check_deletion(self.context.service, [name])
         is_running = self.context.service.job_status(self._attributes(name)) == "running"
         warning = "The job is running. Deleting it does not kill that run." if is_running else ""
         offline = self.context.service.offline()
@@ -208,7 +211,7 @@ class JobPage(Page):
             status, ended_us = statuses[attributes.uid], last_end_us(attributes)
             is_result = job_status.state(status) in {"ok", *FAILURES}
             result = join(
-                job_status.label(status), " ", tag("small", times.when(ended_us)) if ended_us and is_result else ""
+                job_status.label(status), " ", tag("small", times.ago(ended_us)) if ended_us and is_result else ""
             )
             nodes[attributes.job.name] = chain.Node(result, links.job_url(attributes.job.name))
         return chain.graph(found, nodes)

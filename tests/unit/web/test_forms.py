@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import meshcron.web
+from meshcron.errors import Conflict, InvalidRequest
 from meshcron.web.pages import jobs
 from tests.unit.web.conftest import hidden
 from tests.unit.web.reading import listed, page, words
@@ -65,3 +66,23 @@ def test_a_page_beyond_the_last_job_shows_the_last_page_that_has_jobs(admin, clu
     url = f"/ui/jobs?sort=name&{query}"
     assert listed(admin, url) == list(names)
     assert ("No job matches" in page(admin, url)) == (not names)
+
+
+@pytest.mark.parametrize("variables", ["", "DAY=1"])
+@pytest.mark.parametrize(
+    ("role", "machine", "error", "status"),
+    [
+        ("operator", "agent2", None, 403),
+        ("admin", "agent2", Conflict("agents", "machine 'agent2' is offline"), 409),
+        ("admin", "removed", InvalidRequest("agents", "no machine named 'removed'"), 400),
+    ],
+)
+def test_run_with_shows_a_refused_machine_beside_its_field(visit, cluster, variables, role, machine, error, status):
+    cluster.add_job("a", command="echo $DAY", tags={"role": "db"})
+    browser = visit().sign_in(role)
+    cluster.fails = error
+    response = browser.send("/ui/jobs/a", do="run", env=variables, on=machine)
+    html = response.body.decode()
+    assert (response.status, re.findall(r'<small class="wrong" id="about-(\w+)">', html)) == (status, ["on"])
+    assert f">{variables}</textarea>" in html
+    assert f"<option selected>{machine}</option>" in html

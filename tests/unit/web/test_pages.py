@@ -160,7 +160,7 @@ def test_selected_jobs_can_be_disabled_and_deleted_together(admin: Browser, clus
     assert [view.job.disabled for view in cluster.views.values()] == [True, False, True]
     response = admin.post("/ui/jobs", [("pick", "gone"), ("pick", "b")], **picked)
     assert response.status == 409
-    assert "1 of 2 done. gone: " in words(response.body.decode())
+    assert "Disabled 1 of 2 jobs. gone: " in words(response.body.decode())
     assert cluster.views["b"].job.disabled
     assert (
         "Delete 2 jobs?"
