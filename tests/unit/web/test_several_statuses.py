@@ -45,7 +45,7 @@ STEPS: dict[str, Callable[[FakeCluster, Browser], object]] = {
         ("fail pause-all", "failed paused", "failed the cluster is paused"),
         ("fail start pause", "failed running paused", "failed running again, paused"),
         ("fail miss", "failed missed", "failed missed"),
-        ("fail retag", "failed unrunnable", "failed no matching machine, cannot run"),
+        ("fail retag", "failed unrunnable", "failed no matching machine"),
         ("fail lock pause", "failed waiting paused", "failed waiting for lock db, paused"),
         ("fail acknowledge pause", "paused acknowledged", "paused acknowledged"),
         ("fail acknowledge start", "running acknowledged", "running acknowledged"),
