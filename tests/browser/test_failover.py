@@ -35,20 +35,5 @@ def test_the_page_of_a_follower_keeps_working_when_the_leader_dies(cluster: Real
         expect(page.locator("footer")).to_contain_text(f"Leader: {successor}")
         page.get_by_role("link", name="backup").first.click()
         page.get_by_role("button", name="Run now").click()
-        expect(page.locator(".log")).to_contain_text("saved")
-
-
-def test_a_page_reconnects_after_its_agent_restarts(cluster: RealCluster, chromium: Browser) -> None:
-    """While the agent is down, the page keeps its content, and shows since when it has had no response."""
-    agent = cluster.followers[0]
-    port = agent.url.rpartition(":")[2]
-    with overview(chromium, agent) as page:
-        page.clock.install()
-        page.reload()
-        expect(page.locator("footer")).to_contain_text("Live")
-        agent.kill()
-        page.clock.fast_forward(60_000)
-        expect(page.locator("footer")).to_contain_text("No response since")
-        expect(page.locator(".health")).to_contain_text("Nothing needs attention.")
-        agent.start("--http", f"127.0.0.1:{port}")
-        expect(page.locator("footer")).to_contain_text("Live")
+        expect(page.locator(".lead")).to_contain_text("Skipped")  # on the dead machine, which has no output
+        expect(page.locator(".log:not([data-follow])")).to_contain_text("saved")

@@ -194,7 +194,7 @@ def test_a_skip_reason_stored_in_old_wording_is_shown_in_the_current_wording(adm
     ],
 )
 def test_an_offline_machine_is_not_asked_for_output(admin, cluster, monkeypatch, status, more, shown):
-    monkeypatch.delattr("meshcron.web.pages.run.read_output")
+    monkeypatch.delattr("meshcron.web.run_output.read_output")
     cluster.add_job("a")
     on(cluster, "agent2", status, **more)
     cluster.failed = {"agent2"}
@@ -262,3 +262,30 @@ def test_the_page_shows_the_stored_end_of_a_long_output_whose_machine_does_not_r
     run = cluster.add_execution("a", output_tail="last line\n", output_bytes=10**6)
     cluster.unread = NoLeader("timed out")
     assert "last line agent1 is unreachable, so only the end" in words(page(admin, f"/ui/runs/{run.run_id}"))
+
+
+@pytest.mark.parametrize(
+    ("status", "more", "shown"),
+    [
+        ("skipped", {"reason": "agent down"}, "agent1"),
+        ("armed", {}, "agent1"),
+        ("failed", {"reason": "no such user"}, "agent2"),
+    ],
+)
+def test_the_page_shows_the_output_of_a_machine_that_ran_unless_another_has_failed(admin, cluster, status, more, shown):
+    cluster.add_job("a")
+    manual = {"trigger": "manual", "run_id": "7-m9"}
+    on(cluster, "agent1", "success", **manual)
+    on(cluster, "agent2", status, started_wall_us=0, finished_wall_us=0, output_tail="", **manual, **more)
+    html = words(page(admin, "/ui/runs/7-m9"))
+    assert "Succeeded" not in html
+    assert f"Output on {shown}" in html
+
+
+def test_the_page_confirms_a_kill_until_the_process_has_ended(admin, cluster):
+    cluster.add_job("a")
+    on(cluster, "agent1", "running", stop="kill")
+    on(cluster, "agent1", "killed", stop="kill", run_id="ended")
+    html = page(admin, "/ui/runs/r")
+    assert ("The kill was accepted." in html, "ask-kill" in html) == (True, False)
+    assert "The kill was accepted." not in page(admin, "/ui/runs/ended")
