@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from playwright.sync_api import BrowserContext, Page
+from playwright.sync_api import BrowserContext, Error, Page
 
 
 class Chromium:
@@ -52,6 +52,17 @@ class Chromium:
 
     def wait_until(self, expression: str, *arguments: object) -> None:
         self.tab.wait_for_function(_function(expression), arg=list(arguments))
+
+    def holds(self, condition: str) -> bool:
+        """False also if the page is replaced during the evaluation."""
+        try:
+            return bool(self.evaluate(condition))
+        except Error:
+            return False
+
+    def new_window(self, url: str) -> None:
+        """Playwright keeps every tab visible."""
+        self.new_tab(url)
 
     def new_tab(self, url: str) -> Page:
         self.tab = self._context.new_page()

@@ -132,6 +132,13 @@ class Firefox:
             assert time.monotonic() < deadline, f"timed out: {expression} is {outcome!r} on {self.url}"
             time.sleep(0.05)
 
+    def holds(self, condition: str) -> bool:
+        """False also if the page is replaced during the evaluation."""
+        try:
+            return bool(self.evaluate(condition))
+        except FirefoxError:
+            return False
+
     def wait_for_text(self, selector: str, text: str) -> None:
         """Waits until the first element with this CSS selector contains a text."""
         self.wait_until(f"document.querySelector({selector!r}).innerText.includes({json.dumps(text)})")
@@ -148,6 +155,11 @@ class Firefox:
         self.switch_to(self.command("WebDriver:NewWindow", type="tab", focus=True)["handle"])
         self.open(url)
         return self.tab
+
+    def new_window(self, url: str) -> None:
+        """Opens a URL in a new window, which becomes the current one. The other windows stay visible."""
+        self.switch_to(self.command("WebDriver:NewWindow", type="window", focus=True)["handle"])
+        self.open(url)
 
     def duplicate_tab(self) -> str:
         """Duplicates the current tab as its menu does. The copy becomes the current tab."""

@@ -1,0 +1,3 @@
+// Short names for finding elements.
+export const $ = (selector, from = document) => from.querySelector(selector);
+export const $$ = (selector, from = document) => [...from.querySelectorAll(selector)];
