@@ -370,8 +370,10 @@ def tags(place: str, value: object) -> dict[str, str]:
     """Parse tags from `K=V` strings or a TOML table. The prefix `meshcron.` is reserved for built-in tags."""
     found: dict[str, str] = {}
     for name, content in _tag_pairs(place, value):
-        if not name or len(f"{name}={content}".encode()) > TAG_BYTES_MAX:
-            raise InvalidRequest(place, f"{name!r} is empty or too long", f"use K=V of at most {TAG_BYTES_MAX} bytes")
+        if not name:
+            raise InvalidRequest(place, "a tag has no key", "write it as in role=web")
+        if len(f"{name}={content}".encode()) > TAG_BYTES_MAX:
+            raise InvalidRequest(place, f"the tag {name!r} is too long", f"shorten it to at most {TAG_BYTES_MAX} bytes")
         if name.startswith("meshcron."):
             raise InvalidRequest(place, f"{name!r} is reserved for built-in tags", "choose another key")
         if name in found:
@@ -394,5 +396,5 @@ def _tag_pairs(place: str, value: object) -> Iterable[tuple[str, str]]:
         if name.startswith(('"', "'", "[", "{")):  # Docker's --env-file keeps the quotes around a value
             raise InvalidRequest(place, f"the key {name!r} begins with a quote or bracket", "write tags as in a=b,c=d")
         if not equals:
-            raise InvalidRequest(place, f"{name!r} is not K=V", f"add a value, such as {name or 'role'}=web")
+            raise InvalidRequest(place, f"{name!r} has no value", f"add a value, such as {name or 'role'}=web")
     return [(name.strip(), content.strip()) for name, _, content in pairs]

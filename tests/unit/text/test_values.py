@@ -159,7 +159,7 @@ def test_valid_config_values_are_read_in_their_usual_spellings(
         ("peer_address", "db.lan:x", "0 to 65535"),
         ("peer_address", "a:1:2", "host.example"),
         ("tags", ["role"], "role=web"),
-        ("tags", ["=web"], "K=V"),
+        ("tags", ["=web"], "role=web"),
         ("tags", ["a=1", "a=2"], "one value"),
         ("tags", ["meshcron.os=linux"], "another key"),
         ("tags", {"a": 1}, "quotes"),

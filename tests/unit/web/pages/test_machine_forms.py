@@ -60,6 +60,28 @@ def test_tags_that_leave_the_change_of_another_admin_intact_are_saved(admin, clu
     assert [command.changes for command, _ in cluster.commands] == [changes]
 
 
+def test_a_live_update_renews_the_tags_that_the_form_submits(admin, assigned):
+    part, _, rest = page(admin, PATH).partition('data-part="tags"')[2].partition("</div>")
+    assert re.search(r'name="shown" value="[^"]*zone[^"]*" form="set-tags"', part)
+    assert 'id="set-tags"' in rest
+
+
+@pytest.mark.parametrize(
+    ("typed", "error"),
+    [
+        ("role", "'role' has no value. Try: add a value, such as role=web"),
+        ("=web", "A tag has no key. Try: write it as in role=web"),
+        (f"role={'x' * 255}", "The tag 'role' is too long. Try: shorten it to at most 255 bytes"),
+        (" ".join(f"k{at}=1" for at in range(101)), "101 are too many. Try: change at most 100 tags at once"),
+    ],
+    ids=["no value", "no key", "too long", "too many"],
+)
+def test_the_error_of_a_tag_uses_no_terms_of_the_api_or_the_command_line(admin, typed, error):
+    html = admin.send(PATH, do="tag", tags=typed).body.decode()
+    assert unescape(re.search(r'id="about-tags" class="wrong">([^<]*)', html)[1]) == error
+    assert f'value="{typed}"' in html
+
+
 @pytest.mark.parametrize(("until", "error"), [("2001-01-01T00:00", "This time is in the past"), ("soon", "not a time")])
 def test_an_invalid_end_of_a_pause_stays_in_its_field(admin, cluster, until, error):
     response = admin.send(PATH, do="pause", until=until)
