@@ -35,7 +35,16 @@ def names(page: Page) -> list[str]:
 def test_overview_counts_link_to_their_jobs_and_the_timeline_expands(chromium: Browser, url: str) -> None:
     with signed_in(chromium, url, viewport=PHONE) as page:
         expect(page.locator(".tiles a")).to_have_text(
-            ["2 failing", "1 overdue", "1 missed", "3 waiting", "26 OK", "1 acknowledged", "4 of 6 online, 1 asleep"]
+            [
+                "2 failing",
+                "1 overdue",
+                "1 missed",
+                "1 cannot run",
+                "3 waiting",
+                "26 OK",
+                "1 acknowledged",
+                "4 of 6 online, 1 asleep",
+            ]
         )
         expect(page.locator("#timeline [aria-current]")).to_have_text("24 hours")
         expect(page.locator("#timeline li")).to_have_count(15)
