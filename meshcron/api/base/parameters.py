@@ -55,16 +55,16 @@ IDEMPOTENCY_KEY = Parameter(
 )
 LOCATION = Parameter("Location", Annotated[str, about("The path of the stored object.")], "response")
 
-IF_MATCH = Parameter("If-Match", Annotated[str, about("The job must have this ETag.")], "header")
+IF_MATCH = Parameter("If-Match", Annotated[str, about("The stored object must have this ETag.")], "header")
 IF_NONE_MATCH = Parameter(
-    "If-None-Match", Annotated[str, about("The job must not have this ETag. * matches any ETag.")], "header"
+    "If-None-Match", Annotated[str, about("The stored object must not have this ETag. * matches any ETag.")], "header"
 )
-ETAG = Parameter("ETag", Annotated[str, about("The revision of the job.")], "response")
+ETAG = Parameter("ETag", Annotated[str, about("The revision of the stored object.")], "response")
 RUN_ID = Parameter("X-Meshcron-Run", Annotated[str, about("The ID of the new run.")], "response")
+CONDITIONS = (IF_MATCH, IF_NONE_MATCH)
 JOB_EDIT = (
     IDEMPOTENCY_KEY,
-    IF_MATCH,
-    IF_NONE_MATCH,
+    *CONDITIONS,
     ETAG,
     Parameter("X-Meshcron-From", Annotated[Time, about("The first tick to which the change applies.")], "response"),
     Parameter("X-Meshcron-Open", Annotated[str, about("The executions that are still open.")], "response"),

@@ -7,10 +7,12 @@ from http import HTTPStatus
 from typing import Annotated, ClassVar, Literal, NotRequired, TypedDict
 from urllib.parse import quote
 
+from meshcron.api.base.conditions import if_resource_revision, needs_body, set_etag
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
-from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
+from meshcron.api.base.parameters import CONDITIONS, ETAG, IDEMPOTENCY_KEY, LOCATION, PAGE
 from meshcron.domain.notices import Delivery, Receiver
+from meshcron.domain.resource_revisions import revision_of
 from meshcron.service.admin.receivers import last_delivery, receiver_of
 from meshcron.service.keyring import LockedReceiver
 from meshcron.service.schema.json_types import Named, Time, about
@@ -87,31 +89,44 @@ class ReceiversHandler(Handler):
         )
 
     @operation(
-        Section.NOTIFICATIONS, "admin", "Add a receiver", IDEMPOTENCY_KEY, LOCATION, body=ReceiverInput, statuses=(201,)
+        Section.NOTIFICATIONS,
+        "admin",
+        "Add a receiver",
+        IDEMPOTENCY_KEY,
+        LOCATION,
+        ETAG,
+        body=ReceiverInput,
+        statuses=(201,),
     )
     async def post(self) -> ReceiverJson:
         receivers, body = self.context.receivers, self.body()
         name = receivers.valid_name(body.get("name", ""))
-        receiver = await receivers.add(self.caller, name, receiver_of_body(body), self.key)
+        added = await receivers.add(self.caller, name, receiver_of_body(body), self.key)
+        receiver = receiver_of(added)
+        set_etag(self, revision_of(added))
         self.set_header("Location", f"/v1/notify/{quote(name, safe='')}")
         return _receiver_json(name, receiver, (), receivers.warnings(name, receiver))
 
 
 class ReceiverHandler(Handler):
-    @operation(Section.NOTIFICATIONS, "viewer", "Show a receiver")
-    def get(self, name: str) -> ReceiverJson:
-        return self._current(name, receiver_of(self.context.receivers.get(name)))
+    @operation(Section.NOTIFICATIONS, "viewer", "Show a receiver", *CONDITIONS, ETAG, statuses=(200, 304))
+    def get(self, name: str) -> ReceiverJson | None:
+        stored = self.context.receivers.get(name)
+        return self._current(name, receiver_of(stored)) if needs_body(self, revision_of(stored)) else None
 
     @operation(
         Section.NOTIFICATIONS,
         "admin",
         "Add or replace a receiver",
         IDEMPOTENCY_KEY,
+        *CONDITIONS,
+        ETAG,
         body=ReceiverInput,
         statuses=(200, 201),
     )
     async def put(self, name: str) -> ReceiverJson:
         stored = self.context.service.receivers().get(self.context.receivers.valid_name(name))
+        required = if_resource_revision(self.request.headers, self.context.receivers.revision(name))
         body = self.body()
         try:
             old = stored and self.context.keyring.decrypted(name, stored)
@@ -119,13 +134,18 @@ class ReceiverHandler(Handler):
             if stored and stored.kind != "mail" and str(body.get("to")).strip() == stored.to:
                 raise  # the body has only the placeholder of the URL
             old = None
-        receiver = await self.context.receivers.put(self.caller, name, receiver_of_body(body, old), self.key)
+        receiver = receiver_of_body(body, old)
+        saved = await self.context.receivers.put(self.caller, name, receiver, self.key, if_revision=required)
+        set_etag(self, revision_of(saved))
         self.set_status(HTTPStatus.OK if stored else HTTPStatus.CREATED)
-        return self._current(name, receiver)
+        return self._current(name, receiver_of(saved))
 
-    @operation(Section.NOTIFICATIONS, "admin", "Remove a receiver and its pending messages", IDEMPOTENCY_KEY)
+    @operation(
+        Section.NOTIFICATIONS, "admin", "Remove a receiver and its pending messages", IDEMPOTENCY_KEY, *CONDITIONS
+    )
     async def delete(self, name: str) -> ReceiverJson:
-        deleted = await self.context.receivers.delete(self.caller, name, self.key)
+        required = if_resource_revision(self.request.headers, self.context.receivers.revision(name))
+        deleted = await self.context.receivers.delete(self.caller, name, self.key, if_revision=required)
         return _receiver_json(name, receiver_of(deleted), (), ())
 
     def _current(self, name: str, receiver: Receiver) -> ReceiverJson:

@@ -8,10 +8,12 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
+from meshcron.api.base.conditions import if_resource_revision, needs_body, set_etag
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
-from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE, Parameter
+from meshcron.api.base.parameters import CONDITIONS, ETAG, IDEMPOTENCY_KEY, PAGE, Parameter
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource
+from meshcron.domain.resource_revisions import revision_of
 from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.delivery import undelivered
@@ -90,20 +92,36 @@ class SecretsHandler(Handler):
 
 
 class SecretHandler(Handler):
+    @operation(Section.SECRETS, "viewer", "Show a secret without its value", *CONDITIONS, ETAG, statuses=(200, 304))
+    def get(self, name: str) -> SecretJson | None:
+        secret = self.context.secrets.get(name)
+        return _secret_json(secret) if needs_body(self, revision_of(secret)) else None
+
     @operation(
-        Section.SECRETS, "editor", "Create or replace a secret", IDEMPOTENCY_KEY, body=SecretInput, statuses=(201,)
+        Section.SECRETS,
+        "editor",
+        "Create or replace a secret",
+        IDEMPOTENCY_KEY,
+        *CONDITIONS,
+        ETAG,
+        body=SecretInput,
+        statuses=(201,),
     )
     async def put(self, name: str) -> SecretJson:
         service, secrets = self.context.service, self.context.secrets
-        result = _secret_json(await secrets.put(self.caller, name, self.body().get("value"), self.key))
+        required = if_resource_revision(self.request.headers, secrets.revision(name))
+        secret = await secrets.put(self.caller, name, self.body().get("value"), self.key, if_revision=required)
+        set_etag(self, revision_of(secret))
+        result = _secret_json(secret)
         users = secrets.users().get(name, []) if service.catalog.holders.by_job else []
         if behind := await undelivered(service, [service.job_uid(job) for job in users]):
             result["warnings"] = behind
         return result
 
-    @operation(Section.SECRETS, "editor", "Delete a secret", IDEMPOTENCY_KEY)
+    @operation(Section.SECRETS, "editor", "Delete a secret", IDEMPOTENCY_KEY, *CONDITIONS)
     async def delete(self, name: str) -> SecretJson:
-        return _secret_json(await self.context.secrets.delete(self.caller, name, self.key))
+        required = if_resource_revision(self.request.headers, self.context.secrets.revision(name))
+        return _secret_json(await self.context.secrets.delete(self.caller, name, self.key, if_revision=required))
 
 
 class SecretsKeyHandler(Handler):

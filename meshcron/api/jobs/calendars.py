@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from meshcron.api.base.conditions import if_resource_revision, needs_body, set_etag
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
-from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
+from meshcron.api.base.parameters import CONDITIONS, ETAG, IDEMPOTENCY_KEY, PAGE
+from meshcron.domain.resource_revisions import revision_of
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.reads.calendars import CalendarJson, calendar_json
 from meshcron.service.schema import fields
@@ -25,28 +27,36 @@ class CalendarsHandler(Handler):
 
 
 class CalendarHandler(Handler):
-    @operation(Section.SCHEDULES, "viewer", "Show a calendar")
-    def get(self, name: str) -> CalendarJson:
-        return calendar_json(self.context.calendars.get(name), self.context.calendars.users())
+    @operation(Section.SCHEDULES, "viewer", "Show a calendar", *CONDITIONS, ETAG, statuses=(200, 304))
+    def get(self, name: str) -> CalendarJson | None:
+        calendar = self.context.calendars.get(name)
+        return (
+            calendar_json(calendar, self.context.calendars.users()) if needs_body(self, revision_of(calendar)) else None
+        )
 
     @operation(
         Section.SCHEDULES,
         "editor",
         "Create or replace a calendar",
         IDEMPOTENCY_KEY,
+        *CONDITIONS,
+        ETAG,
         body=CalendarInput,
         statuses=(201,),
     )
     async def put(self, name: str) -> CalendarJson:
         text = fields.text(self.body().get("text") or "", "text")
-        calendar, warnings = await self.context.calendars.put(self.caller, name, text, self.key)
+        required = if_resource_revision(self.request.headers, self.context.calendars.revision(name))
+        calendar, warnings = await self.context.calendars.put(self.caller, name, text, self.key, if_revision=required)
+        set_etag(self, revision_of(calendar))
         result = calendar_json(calendar, self.context.calendars.users())
         service = self.context.service
         if warnings := [*warnings, *await undelivered(service, [service.job_uid(job) for job in result["jobs"]])]:
             result["warnings"] = warnings
         return result
 
-    @operation(Section.SCHEDULES, "editor", "Delete a calendar", IDEMPOTENCY_KEY)
+    @operation(Section.SCHEDULES, "editor", "Delete a calendar", IDEMPOTENCY_KEY, *CONDITIONS)
     async def delete(self, name: str) -> CalendarJson:
-        deleted = await self.context.calendars.delete(self.caller, name, self.key)
+        required = if_resource_revision(self.request.headers, self.context.calendars.revision(name))
+        deleted = await self.context.calendars.delete(self.caller, name, self.key, if_revision=required)
         return calendar_json(deleted, self.context.calendars.users())

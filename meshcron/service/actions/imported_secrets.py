@@ -6,6 +6,7 @@ import itertools
 import re
 from collections.abc import Iterable
 
+from meshcron.domain.resource_revisions import ABSENT
 from meshcron.service.admin.secrets import Secrets
 from meshcron.service.caller import Caller
 from meshcron.text.secret_variables import RESERVED
@@ -43,4 +44,4 @@ class ImportedSecrets:
         """Creates those of these secrets from `name_for` that are missing. After an error, a repeat finds them."""
         for name in names:
             if name not in self._stored:
-                self._stored[name] = await self._secrets.put(caller, name, self._new[name])
+                self._stored[name] = await self._secrets.put(caller, name, self._new[name], if_revision=ABSENT)

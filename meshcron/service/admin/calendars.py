@@ -14,9 +14,11 @@ from meshcron.service.caller import Caller
 class Calendars(Resources):
     KIND = "calendar"
 
-    async def put(self, caller: Caller, name: str, text: str, key: str = "") -> tuple[Resource, Sequence[str]]:
+    async def put(
+        self, caller: Caller, name: str, text: str, key: str = "", *, if_revision: int | None = None
+    ) -> tuple[Resource, Sequence[str]]:
         """Creates or replaces a calendar from the text of a file. Also returns warnings. Raises InvalidRequest."""
         name = self.valid_name(name)
         body, warnings = await self._service.schedules.read_calendar(text)
         self._check_size(len(msgspec.json.encode(Resource(self.KIND, name, body))))
-        return await self._put(caller, name, body, key), warnings
+        return await self._put(caller, name, body, key, if_revision), warnings

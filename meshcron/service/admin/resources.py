@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.model import RESOURCE_BYTES_MAX, SECRET_BYTES_MAX, Job, Resource, ResourceKind
+from meshcron.domain.resource_revisions import revision_of
 from meshcron.errors import InvalidRequest, NotFound, TooLarge
 from meshcron.formats.api_constants import NO_RECEIVERS
 from meshcron.service.caller import Caller
@@ -76,7 +77,11 @@ class Dependencies(Struct, frozen=True, kw_only=True):
 
 
 class Resources:
-    """The resources of one kind. A write takes the caller and an optional idempotency key; it checks no role."""
+    """The resources of one kind.
+
+    A write takes the caller and an optional idempotency key; it checks no role. With `if_revision`, it raises
+    PreconditionFailed unless the leader has that revision (domain/resource_revisions.py).
+    """
 
     KIND: ClassVar[ResourceKind]
 
@@ -99,10 +104,17 @@ class Resources:
 
     def get(self, name: str) -> Resource:
         """Raises NotFound."""
-        for resource in self.all():
-            if resource.name == name:
-                return resource
+        if resource := self.find(name):
+            return resource
         raise NotFound(self.KIND, name)
+
+    def find(self, name: str) -> Resource | None:
+        """The resource with this name, if there is one."""
+        return next((resource for resource in self.all() if resource.name == name), None)
+
+    def revision(self, name: str) -> int:
+        """The revision that this agent knows, or ABSENT."""
+        return revision_of(self.find(name))
 
     def users(self) -> dict[str, list[str]]:
         """Resource name -> the jobs that use it."""
@@ -119,16 +131,19 @@ class Resources:
             raise InvalidRequest("name", f"{name!r} {why}", "choose another name")
         return name
 
-    async def delete(self, caller: Caller, name: str, key: str = "") -> Resource:
+    async def delete(self, caller: Caller, name: str, key: str = "", *, if_revision: int | None = None) -> Resource:
         """Deletes a resource and returns it. Raises NotFound, and Conflict if jobs depend on it."""
         if self._rules.internal_prefix:
             self.valid_name(name)  # internal names are invalid
-        return await self._service.write(Resource, DeleteResource(self.KIND, name, caller.actor), key)
+        return await self._service.write(Resource, DeleteResource(self.KIND, name, caller.actor, if_revision), key)
 
     def _check_size(self, size_bytes: int) -> None:
         limit = self._rules.size
         if limit and size_bytes > limit.bytes_max:
             raise TooLarge(limit.field, f"is larger than {limit.bytes_max} bytes", limit.hint)
 
-    async def _put(self, caller: Caller, name: str, body: str, key: str = "") -> Resource:
-        return await self._service.write(Resource, PutResource(Resource(self.KIND, name, body), caller.actor), key)
+    async def _put(
+        self, caller: Caller, name: str, body: str, key: str = "", if_revision: int | None = None
+    ) -> Resource:
+        command = PutResource(Resource(self.KIND, name, body), caller.actor, if_revision=if_revision)
+        return await self._service.write(Resource, command, key)

@@ -23,13 +23,15 @@ class Secrets(Resources):
         self.importing = asyncio.Lock()
         """Keeps two imports from choosing one name for different values."""
 
-    async def put(self, caller: Caller, name: str, value: object, key: str = "") -> Resource:
+    async def put(
+        self, caller: Caller, name: str, value: object, key: str = "", *, if_revision: int | None = None
+    ) -> Resource:
         """Creates or replaces a secret. Raises InvalidRequest, which never contains the value."""
         name, text = self.valid_name(name), self.valid_value(value)
         data_key = await self._keyring.data_key(caller.actor)
         sealed = self._keyring.vault.seal(name, text, data_key.name, data_key.body)
         stored = StoredSecret(sealed, data_key.name, self._wall_clock_us(), caller.actor)
-        return await self._put(caller, name, msgspec.json.encode(stored).decode(), key)
+        return await self._put(caller, name, msgspec.json.encode(stored).decode(), key, if_revision)
 
     async def add_cluster_key(self, caller: Caller, other: Vault) -> tuple[int, int]:
         """Lets a second cluster key decrypt secrets and receivers; any earlier second key loses access.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tornado.httputil import HTTPHeaders
 
-from meshcron.api.base.job_writes import check, if_revision, not_modified
+from meshcron.api.base.conditions import check, if_revision, not_modified
 from meshcron.errors import InvalidRequest, PreconditionFailed
 
 
