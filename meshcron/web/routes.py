@@ -19,6 +19,7 @@ from meshcron.web.pages import (
     notify,
     overview,
     run,
+    secrets,
     settings,
 )
 from meshcron.web.static_files import StaticFileHandler
@@ -36,11 +37,13 @@ ROUTES = (
     Route("/ui/new", edit.NewJob),
     Route("/ui/import", import_jobs.ImportPage),
     Route("/ui/calendars", calendars.CalendarsPage),
+    Route("/ui/calendars/{name}", calendars.CalendarPage),
     Route("/ui/history", history.HistoryPage),
     Route("/ui/machines", machines.MachinesPage),
     Route("/ui/agents", machines.MachinesPage),  # notifications link here
     Route("/ui/machines/{name}", machine.MachinePage),
     Route("/ui/settings", settings.SettingsPage),
+    Route("/ui/secrets/{name}", secrets.SecretPage),
     Route("/ui/audit", audit.AuditPage),
     Route("/ui/receivers/{name}", notify.ReceiverPage),
     Route("/ui/runs/{id}", run.RunPage),

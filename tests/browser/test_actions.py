@@ -51,7 +51,7 @@ def test_a_secret_of_several_lines_reaches_a_job_unchanged(page, agent):
     page.get_by_role("link", name="Settings").click()
     page.get_by_label("Secret name").fill("TYPED")
     page.get_by_label("Value").fill("first\nsecond\n")
-    press(page, "Set secret")
+    press(page, "Add secret")
     agent.add("reader", 'printf %s "$TYPED" | wc -c', secrets=["TYPED"])
     agent.call("POST", "/v1/jobs/reader/run?wait=20")
     assert agent.executions("reader")[0]["output"].strip() == str(len("first\nsecond\n"))

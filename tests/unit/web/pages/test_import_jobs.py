@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from meshcron.errors import NoLeader
+from tests.unit.api.api_client import HttpResponse
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
+from tests.unit.web.forms import errors, submit, values
 from tests.unit.web.job_form import HIDDEN
 from tests.unit.web.reading import EVIL, page
 
@@ -98,3 +100,40 @@ def test_a_password_becomes_a_secret_and_is_not_in_the_plan(admin: Browser, clus
     job = cluster.views["dump-agent1"].job
     assert (job.env, job.command) == (None, 'DB_PASS="$DB_PASS_AGENT1" dump')
     assert [secret["name"] for secret in admin.get("/v1/secrets").json] == ["DB_PASS_AGENT1", "PGPASSWORD"]
+
+
+def names(response: HttpResponse) -> dict[str, str]:
+    return {key: text for key, text in values(response, "import").items() if key.startswith("name")}
+
+
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ({"agent": "agent2"}, {"name1": "one-agent2", "name2": "mine"}),
+        ({"crontab": "@daily new\n@daily two"}, {"name1": "new-agent1", "name2": "mine"}),
+        ({"crontab": "@daily two\n@daily one"}, {"name1": "mine", "name2": "one-agent1"}),
+        ({"crontab": "@daily one\n@hourly two"}, {"name1": "one-agent1", "name2": "mine"}),
+        ({"crontab": "# note\n@daily one"}, {"name2": "one-agent1"}),
+    ],
+)
+def test_a_typed_name_stays_with_its_line(admin: Browser, changed: dict[str, str], expected: dict[str, str]) -> None:
+    plan = admin.send("/ui/import", **PASTED | {"crontab": "@daily one\n@daily two"})
+    assert names(submit(admin, "/ui/import", plan, "import", name2="mine", **changed)) == expected
+
+
+def test_a_typed_name_survives_errors_and_further_plans(admin: Browser, cluster: FakeCluster) -> None:
+    shown = submit(
+        admin, "/ui/import", admin.send("/ui/import", **PASTED), "import", name3="mine", timezone="no zone!"
+    )
+    assert list(errors(shown)) == ["timezone"]
+    shown = submit(admin, "/ui/import", shown, "import", timezone="UTC")
+    cluster.fails = NoLeader("no majority")
+    shown = submit(admin, "/ui/import", shown, "import", do="add")
+    cluster.fails = None
+    shown = submit(admin, "/ui/import", shown, "import", agent="agent2")
+    submit(admin, "/ui/import", shown, "import", do="add")
+    assert sorted(cluster.views) == ["mine", "one-agent2"]
+
+
+def test_a_machine_that_has_left_stays_selected(admin: Browser) -> None:
+    assert values(admin.send("/ui/import", **PASTED | {"agent": "gone"}), "import")["agent"] == "gone"

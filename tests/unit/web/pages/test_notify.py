@@ -13,6 +13,7 @@ from meshcron.service.service import Service
 from tests.certificates import certificate
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
+from tests.unit.web.forms import submit
 from tests.unit.web.reading import page, words
 
 PATH = "/ui/settings"
@@ -34,8 +35,9 @@ def test_a_receiver_is_added_listed_and_removed(admin: Browser, cluster: FakeClu
     assert "hunter2" not in text
     cluster.delivered = [Delivery(receiver="chat", error="it is down", at_wall_us=NOW_US - 180 * 10**6)]
     assert "failed 3 min ago it is down" in words(page(admin, PATH))
-    assert "Remove the receiver chat?" in words(admin.send(PATH, do="ask-forget", receiver="chat").body.decode())
-    assert admin.send(PATH, do="forget", receiver="chat").headers["Location"] == PATH
+    question = admin.send(PATH, do="ask-forget", receiver="chat")
+    assert "Remove the receiver chat?" in words(question.body.decode())
+    assert submit(admin, PATH, question).headers["Location"] == PATH
     assert ("receiver", "chat") not in cluster.resources
 
 

@@ -14,6 +14,7 @@ from meshcron.service.admin.secrets import secret_of
 from meshcron.vault import Vault
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 from tests.unit.web.conftest import SETTINGS, Browser, Visit
+from tests.unit.web.forms import submit
 from tests.unit.web.reading import page, words
 
 PATH = "/ui/settings"
@@ -34,14 +35,14 @@ def test_a_new_token_shows_its_secret_only_once(admin: Browser, cluster: FakeClu
 
 @pytest.mark.parametrize(
     ("name", "error"),
-    [("admin", "There is a token named &#x27;admin&#x27;. Try: choose another name"), ("", "Is missing.")],
+    [("admin", "There is a token named &#x27;admin&#x27;. Try: choose another name"), ("", "Enter a name.")],
 )
 def test_a_duplicate_or_empty_token_name_is_rejected(
     admin: Browser, cluster: FakeCluster, name: str, error: str
 ) -> None:
     """The form shows the error, and keeps the selected role."""
     response = admin.send(PATH, do="make", name=name, role="editor", expires_in="")
-    assert response.status == 400
+    assert response.status == (409 if name else 400)
     assert error in words(response.body.decode())
     assert '<option value="editor" selected="">' in response.body.decode()
     assert len(cluster.token_rows) == len(SECRETS)
@@ -101,12 +102,17 @@ def test_an_unknown_agent_version_is_not_reported_as_a_mismatch(admin: Browser, 
     assert "new features are unavailable" in words(page(admin, PATH))
 
 
-def test_the_settings_page_needs_the_admin_role(visit: Visit) -> None:
-    """An editor sees no link to the page, and gets 403 for GET and POST."""
-    editor = visit().sign_in("editor")
-    assert PATH not in page(editor, "/ui/")
-    assert editor.get(PATH).status == 403
-    assert editor.send(PATH, form_on="/ui/login", do="revoke", id="id-admin").status == 403
+def test_an_editor_gets_only_the_secrets_and_an_operator_nothing(visit: Visit, cluster: FakeCluster) -> None:
+    editor, operator = visit().sign_in("editor"), visit().sign_in("operator")
+    assert (PATH in page(operator, "/ui/"), operator.get(PATH).status) == (False, 403)
+    assert editor.send(PATH, do="set-secret", secret="KEY", value="hunter2").status == 303
+    assert re.findall("<h2>(.*?)</h2>", page(editor, PATH)) == ["Secrets"]
+    assert [browser.get("/ui/secrets/KEY").status for browser in (editor, operator)] == [200, 403]
+    assert editor.get(f"{PATH}?edit=ops").status == 403
+    actions = ("make", "ask", "revoke", "tell", "change", "ask-forget", "forget")
+    assert {editor.send(PATH, do=action, id="id-admin").status for action in actions} == {403}
+    assert submit(editor, PATH, editor.send(PATH, do="ask-delete-secret", secret="KEY")).status == 303
+    assert ("secret", "KEY") not in cluster.resources
 
 
 @pytest.mark.parametrize(
@@ -119,7 +125,7 @@ def test_a_secret_is_stored_encrypted_with_normalized_line_endings(admin, cluste
     data_key = cluster.resources["secret", secret.data_key]
     assert Vault(SETTINGS.secrets_key).open("KEY", secret.sealed, data_key.name, data_key.body) == stored
     html = page(admin, PATH)
-    assert ("KEY now Delete" in words(html), "hunter2" in html, secret.data_key in html) == (True, False, False)
+    assert ("KEY now Replace Delete" in words(html), "hunter2" in html, secret.data_key in html) == (True, False, False)
 
 
 @pytest.mark.parametrize(
@@ -135,7 +141,7 @@ def test_a_secret_is_stored_encrypted_with_normalized_line_endings(admin, cluste
 def test_the_form_does_not_show_the_value_of_a_secret_that_it_has_rejected(admin, cluster, name, value, field):
     response = admin.send(PATH, do="set-secret", secret=name, value=value)
     html = response.body.decode()
-    assert (response.status, cluster.commands) == (400, [])
+    assert (response.status, cluster.commands) == (413 if len(value) > 9999 else 400, [])
     assert re.findall(r'id="about-(\w+)" class="wrong"', html) == [field]
     assert re.search(r'name="value"[^>]*>\n</textarea>', html)
     assert 'value="<' not in html
@@ -143,8 +149,9 @@ def test_the_form_does_not_show_the_value_of_a_secret_that_it_has_rejected(admin
 
 def test_a_secret_is_deleted_after_confirmation(admin, cluster):
     admin.send(PATH, do="set-secret", secret="KEY", value="hunter2")
-    assert "Delete the secret KEY?" in admin.send(PATH, do="ask-delete-secret", secret="KEY").body.decode()
-    assert admin.send(PATH, do="delete-secret", secret="KEY").status == 303
+    question = admin.send(PATH, do="ask-delete-secret", secret="KEY")
+    assert "Delete the secret KEY?" in question.body.decode()
+    assert submit(admin, PATH, question).status == 303
     assert ("secret", "KEY") not in cluster.resources
 
 
