@@ -27,7 +27,9 @@ class CheckedForm(FormFields):
         super().__init__(texts, wrong)
         self.is_rejected = bool(wrong or notice)
         """If so, the page shows the form even without a leader, because it holds the user's input."""
-        self.notice = tag("p", notice, class_="wrong", role="alert") if notice else Markup()
+        shown = tag("p", notice, class_="wrong", role="alert", tabindex=-1, autofocus=not wrong)
+        self.notice = shown if notice else Markup()
+        """It gets the focus unless a field does, because the form may be far down the page."""
 
 
 def explain(

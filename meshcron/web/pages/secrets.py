@@ -50,7 +50,7 @@ class SecretPage(FormPage):
     HERE = "Settings"
 
     def get(self, name: str) -> None:
-        """Shows who has set the secret and which jobs use it, and the form for a new value."""
+        """Shows when the secret was set and which jobs use it, and the form for a new value."""
         self._show(name, CheckedForm({"value": "", "revision": str(revision_of(self.context.secrets.get(name)))}))
 
     async def post(self, name: str) -> None:
