@@ -17,6 +17,7 @@ from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import (
     INPUTS,
+    METHOD,
     ON,
     UNANSWERED,
     YAML_ONLY,
@@ -112,6 +113,8 @@ def _input(form: FormFields, field: Field) -> Markup:
     hint, placeholder = join(SHORT_HINTS.get(key, field.description), _format_hint(field)), default_text(field) or None
     if key == "tags":  # the input WHERE says whether all machines run the job
         placeholder = None
+    elif key == METHOD:
+        placeholder = "GET, or POST with a body"
     if has_lines(field):  # in a duplicated tab, Firefox ignores the `autocomplete` of the form for a text area
         return form.area(key, label, hint, placeholder=placeholder, rows=3 if field.required else 2, autocomplete="off")
     more: dict[str, object] = {"inputmode": "numeric"} if isinstance(kind, types.Integer) else {}

@@ -147,7 +147,12 @@ def change_elsewhere(url: str, name: str, **fields: object) -> None:
 
 def edit_schedule(tabs: Tabs, schedule: str) -> None:
     tabs.fill(SCHEDULE, schedule)
-    tabs.wait_until("document.querySelector('[name=yaml]').value.includes(arguments[0])", schedule)
+    tabs.wait_until("document.querySelector('#derived-yaml').textContent.includes(arguments[0])", schedule)
+
+
+def visible_sides(tabs: Tabs) -> list[str]:
+    script = "['command', 'yaml'].filter(name => document.querySelector('.editor').elements[name].checkVisibility())"
+    return list(tabs.evaluate(script))
 
 
 def duplicate(firefox: Firefox) -> None:
@@ -218,6 +223,31 @@ def test_an_unsaved_edit_keeps_its_revision_and_is_merged_with_a_later_change(
     tabs.reload()
     tabs.click_and_load(SAVE)
     assert cluster.views["b"].job == replace(repaired, owner="ada")
+
+
+def test_a_reload_keeps_the_yaml_that_is_being_edited_also_after_the_job_was_renamed(
+    tabs: Tabs, url: str, cluster: DemoCluster
+) -> None:
+    tabs.open(f"{url}/ui/jobs/b/edit")
+    tabs.click_and_load("[name=do][value=yaml]")
+    text = tabs.value("[name=yaml]") + "nice: 3 # low"
+    tabs.fill("[name=yaml]", text)
+    tabs.reload()
+    assert (tabs.value("[name=yaml]"), visible_sides(tabs)) == (text, ["yaml"])
+    view = cluster.views.pop("b")
+    cluster.views["renamed"] = replace(view, job=replace(view.job, name="renamed"))
+    tabs.click_and_load(SAVE)
+    tabs.reload()
+    tabs.click_and_load(SAVE)
+    assert cluster.views["renamed"].job == replace(view.job, name="renamed", nice=3)
+
+
+def test_a_draft_that_does_not_name_its_edited_side_shows_both(tabs: Tabs, url: str) -> None:
+    tabs.open(f"{url}/ui/jobs/b/edit")
+    tabs.evaluate("document.querySelector('[name=editing]').remove()")
+    tabs.fill(COMMAND, "uptime")
+    tabs.reload()
+    assert (tabs.value(COMMAND), visible_sides(tabs)) == ("uptime", ["command", "yaml"])
 
 
 @pytest.mark.named

@@ -21,6 +21,11 @@ def open_all(page: Page) -> None:
     page.locator(".editor details").evaluate_all("groups => groups.forEach(group => group.open = true)")
 
 
+def switch(page: Page, button: str) -> None:
+    with page.expect_navigation():
+        page.get_by_role("button", name=button).click()
+
+
 @pytest.mark.parametrize("with_script", [True, False])
 def test_a_nightly_job_is_created_with_four_form_fields_and_one_button(
     chromium: Browser, cluster: DemoCluster, with_script: bool
@@ -44,11 +49,9 @@ def test_a_nightly_job_is_created_with_four_form_fields_and_one_button(
     assert (job.schedule, job.tags, job.command) == ("0 3 * * *", {"meshcron.host": "nas"}, "date")
 
 
-def test_container_and_parent_choices_in_the_job_form_stay_in_sync_with_the_yaml(
+def test_container_and_parent_choices_in_the_job_form_carry_over_to_the_yaml_and_back(
     phone: Page, cluster: DemoCluster
 ) -> None:
-    """The user selects a container and a parent job in the form, and both appear in the YAML editor. Naming another
-    parent in the YAML then ticks its checkbox."""
     cluster.add_job("a")
     phone.goto("/ui/jobs/a/edit")
     open_all(phone)
@@ -57,8 +60,11 @@ def test_container_and_parent_choices_in_the_job_form_stay_in_sync_with_the_yaml
     expect(phone.locator("#about-where")).to_contain_text("Found 1 container.")
     where.select_option(label="Container shop/db on agent1")
     phone.get_by_role("checkbox", name="restic-backup").check()
-    expect(yaml).to_have_value(re.compile(r"- restic-backup\n.*container: shop/db", re.DOTALL))
+    expect(phone.locator("#derived-yaml")).to_have_text(re.compile(r"- restic-backup.*container: shop/db", re.DOTALL))
+    switch(phone, "Edit as YAML")
     yaml.fill(yaml.input_value().replace("- restic-backup", "- apt-upgrade"))
+    switch(phone, "Edit in the form")
+    open_all(phone)
     expect(phone.get_by_role("checkbox", name="apt-upgrade")).to_be_checked()
     phone.get_by_role("checkbox", name="transcode").check()
     phone.get_by_role("button", name="Save", exact=True).click()
@@ -71,28 +77,33 @@ def test_container_and_parent_choices_in_the_job_form_stay_in_sync_with_the_yaml
     )
 
 
-def test_a_job_can_be_created_with_yaml_and_form_controls(phone: Page, cluster: DemoCluster) -> None:
-    """The form proposes the browser's time zone, and requires a choice of machines. Checkboxes and the YAML stay in
-    sync."""
-    phone.goto("/ui/new")
-    phone.get_by_text("YAML", exact=True).click()
-    yaml = phone.get_by_role("textbox", name="YAML")
-    expect(yaml).to_have_value("timezone: Asia/Tokyo\n")
-    yaml.fill("name: new\nschedule: 0 3 * * *\ntimezone: Asia/Tokyo\ncommand: date\nephemeral: true")
-    expect(phone.locator("summary", has_text="More options")).to_contain_text("Ephemeral")
-    phone.get_by_role("button", name="Create job").click()
-    machines = phone.locator("[name=where]")
-    expect(machines).to_be_focused()
-    machines.select_option(label="Any one machine")
-    phone.get_by_text("More options").click()
-    phone.get_by_text("Environment", exact=True).click()
-    phone.get_by_label("Use a shell").uncheck()
-    expect(yaml).to_have_value(
-        "name: new\nschedule: 0 3 * * *\ntimezone: Asia/Tokyo\ncommand: date\n"
-        "tags:\n  meshcron.os: linux:1\nshell: false\nephemeral: true\n"
-    )
-    phone.get_by_role("button", name="Create job").click()
-    phone.wait_for_url("**/ui/jobs/new")
+@pytest.mark.parametrize("with_script", [True, False])
+def test_a_job_can_be_created_with_yaml_and_form_controls(
+    chromium: Browser, cluster: DemoCluster, with_script: bool
+) -> None:
+    """The script proposes the browser's time zone. The form requires a choice of machines."""
+    options = {"timezone_id": "Asia/Tokyo", "java_script_enabled": with_script}
+    with served(cluster) as url, signed_in(chromium, url, **options) as page:
+        page.goto("/ui/new")
+        switch(page, "Edit as YAML")
+        yaml = page.get_by_role("textbox", name="YAML")
+        expect(yaml).to_have_value("timezone: Asia/Tokyo\n" if with_script else "")
+        expect(page.get_by_label("Name", exact=True)).to_be_hidden()
+        yaml.fill("name: new\nschedule: 0 3 * * *\ntimezone: Asia/Tokyo\ncommand: date\nephemeral: true")
+        switch(page, "Create job")
+        expect(page.locator("summary", has_text="More options")).to_contain_text("Ephemeral")
+        expect(page.locator("#about-where")).to_have_text("Choose where the job runs.")
+        page.locator("[name=where]").select_option(label="Any one machine")
+        page.get_by_text("More options").click()
+        page.get_by_text("Environment", exact=True).click()
+        page.get_by_label("Use a shell").uncheck()
+        switch(page, "Edit as YAML")
+        expect(yaml).to_have_value(
+            "name: new\nschedule: 0 3 * * *\ntimezone: Asia/Tokyo\ncommand: date\n"
+            "tags:\n  meshcron.os: linux:1\nshell: false\nephemeral: true\n"
+        )
+        page.get_by_role("button", name="Create job").click()
+        page.wait_for_url("**/ui/jobs/new")
     job = cluster.views["new"].job
     assert (job.timezone, job.tags, job.shell, job.ephemeral) == ("Asia/Tokyo", {"meshcron.os": "linux:1"}, False, True)
 
@@ -157,8 +168,8 @@ def test_all_sections_of_the_job_form_are_accessible(phone: Page) -> None:
 def test_an_invalid_field_in_the_job_form_can_be_corrected_and_submitted_again(
     phone: Page, field: str, invalid: str, valid: str
 ) -> None:
-    """The user submits the form after the live preview has copied an invalid value into the YAML editor. Only the field
-    with that value is marked as invalid, and correcting it is enough to create the job."""
+    """The user submits the form after the live preview has found an invalid value. Only the field with that value is
+    marked as invalid, and correcting it is enough to create the job."""
     phone.goto("/ui/new")
     open_all(phone)
     phone.locator("[name=where]").select_option(label="Any one machine")
@@ -181,7 +192,7 @@ def test_the_filter_for_parents_keeps_checked_jobs_visible_and_saves_them(phone:
     open_all(phone)
     group = phone.locator(".picks", has=phone.locator("#picks-parent_jobs"))
     search, shown = group.get_by_role("searchbox"), group.locator("label:visible")
-    yaml, total = phone.get_by_role("textbox", name="YAML"), shown.count()
+    total = shown.count()
     search.fill("SHOP-")
     search.press("Enter")  # must not save the job
     expect(shown).to_have_text(["restic-backup", "shop-export", "shop-import"])
@@ -189,15 +200,12 @@ def test_the_filter_for_parents_keeps_checked_jobs_visible_and_saves_them(phone:
     group.get_by_label("shop-import").check()
     search.fill("no such job")
     expect(shown).to_have_text(["restic-backup", "shop-import"])
-    expect(yaml).to_have_value(re.compile("- shop-import"))
-    yaml.fill(yaml.input_value().replace("- restic-backup", "- apt-upgrade"))
-    expect(shown).to_have_text(["apt-upgrade", "shop-import"])
     search.fill("")
     expect(shown).to_have_count(total)
     search.fill("no such job")
     phone.get_by_role("button", name="Save", exact=True).click()
     phone.wait_for_url(re.compile(r"/ui/jobs/a(\?|$)"))
-    assert cluster.views["a"].job.parent_jobs == ("apt-upgrade", "shop-import")
+    assert cluster.views["a"].job.parent_jobs == ("restic-backup", "shop-import")
 
 
 def test_the_command_box_grows_with_its_script_up_to_a_limit(phone: Page, cluster: DemoCluster) -> None:

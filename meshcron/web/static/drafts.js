@@ -105,8 +105,8 @@ export const interruptedUrl = () => readVisits().findLast(other => other.awaitsS
 // A form that was accepted ends with a redirect. Otherwise the response may show the form again, with the input.
 function followSubmission(sender) {
   const name = sender.sent, form = document.querySelector(`form[data-draft="${name}"]`);
+  if (form && isPosted) return form;
   if (performance.getEntriesByType('navigation')[0]?.redirectCount) delete sender.drafts[name];
-  else if (form && isPosted) return form;
   return null;
 }
 

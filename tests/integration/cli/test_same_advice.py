@@ -65,7 +65,7 @@ def browser(laptop):
 
 def submit(browser, laptop, job, **more):
     url = f"{laptop.url}/ui/new"
-    form = fields(browser.get(url, timeout=READY_SECONDS).text) | {"yaml": json.dumps(job)} | more
+    form = fields(browser.get(url, timeout=READY_SECONDS).text) | {"editing": "yaml", "yaml": json.dumps(job)} | more
     page = browser.post(url, form | ({} if "tags" in job else {"on": "all"}), timeout=READY_SECONDS)
     page.raise_for_status()
     return page.text

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from html import unescape
 from html.parser import HTMLParser
 
 from meshcron.web.job_choices import PICKED, joined
 from tests.unit.web.conftest import Browser
-from tests.unit.web.reading import page
+from tests.unit.web.reading import page, text
 
 HIDDEN = re.compile(r'<input type="hidden" name="(\w+)" value="([^"]*)">')
 
@@ -44,6 +45,12 @@ def fields(html: str) -> dict[str, str]:
     form = _Form()
     form.feed(html[html.index('<form class="editor"') :].partition("</form>")[0])
     return form.values
+
+
+def errors(html: str) -> dict[str, str]:
+    """The error beside each input that has one."""
+    found = re.findall(r'(?s)id="about-([\w.]+)" class="wrong">(.*?)</small>', html)
+    return {name: unescape(text(error)) for name, error in found}
 
 
 def new_form(browser: Browser) -> dict[str, str]:

@@ -161,6 +161,6 @@ def test_fields_without_a_visible_input_are_editable_in_the_yaml(admin, cluster)
     job = cluster.add_job("a", **values).job
     html = page(admin, EDIT)
     assert all(f'<input type="hidden" name="{name}"' in html for name in (*values, "crontab_days"))
-    form = fields(html)
+    form = fields(admin.post(EDIT, **fields(html), do="yaml").body.decode())
     assert admin.post(EDIT, **form | {"yaml": form["yaml"].replace("seed: old", "seed: new")}).status == 303
     assert cluster.views["a"].job == replace(job, schedule_seed="new")

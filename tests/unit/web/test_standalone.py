@@ -13,7 +13,7 @@ from meshcron.domain.standalone import Counts, LastResult, LocalJob
 from meshcron.service.job_cache import RUNS_MAX
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.samples import run
-from tests.unit.web.job_form import HIDDEN
+from tests.unit.web.job_form import fields
 from tests.unit.web.reading import last_cell, page, words
 
 UNDELIVERED = "two has not received the last change to its standalone jobs."
@@ -88,8 +88,8 @@ def test_pausing_or_deleting_a_job_warns_that_an_offline_holder_keeps_running_it
 
 
 def test_the_form_rejects_a_lock_for_a_standalone_job_at_the_lock_field(admin, cluster):
-    hidden = dict(HIDDEN.findall(page(admin, "/ui/jobs/backup/edit")))
-    html = admin.post("/ui/jobs/backup/edit", **hidden | {"standalone": "true", "lock": "db"}).body.decode()
+    form = fields(page(admin, "/ui/jobs/backup/edit"))
+    html = admin.post("/ui/jobs/backup/edit", **form | {"standalone": "true", "lock": "db"}).body.decode()
     assert 'id="about-lock" class="wrong">Is not possible for a standalone job' in html
 
 

@@ -69,3 +69,25 @@ def test_the_http_job_form_shows_an_error_next_to_the_invalid_field(admin, clust
     html = response.body.decode()
     assert (response.status, fields(html)[f"executor_config.{field}"], cluster.views) == (400, text, {})
     assert f'id="about-executor_config.{field}" class="wrong">{error}' in html
+
+
+@pytest.mark.parametrize(
+    ("typed", "method"), [({"body": "x"}, "POST"), ({"body": "x", "method": "GET"}, "GET"), ({}, "GET")]
+)
+def test_a_request_with_a_body_is_a_post_unless_it_names_a_method(admin, cluster, typed, method):
+    assert admin.post("/ui/new", **new_form(admin) | NEW | inputs(url=URL, **typed)).status == 303
+    assert cluster.views["a"].job.action == f"{method} {URL}"
+
+
+def test_a_stored_get_with_a_body_is_shown_as_a_get_and_stays_one(admin, cluster):
+    cluster.add_job("a", command="", executor="http", executor_config={"url": URL, "body": "x"})
+    assert fields(page(admin, "/ui/jobs/a/edit"))["executor_config.method"] == "GET"
+    edit(admin, body="y")
+    assert cluster.views["a"].job.executor_config == {"url": URL, "body": "y"}
+
+
+def test_a_job_that_becomes_an_http_job_keeps_nothing_that_the_form_hides(admin, cluster):
+    shell = {"container": "db", "pipe_to": "cat", "tags": {"meshcron.host": "agent1"}}
+    cluster.add_job("a", executor_config={"method": "DELETE"}, **shell)
+    edit(admin, executor="http", url=URL, container="")
+    assert (cluster.views["a"].job.executor_config, cluster.views["a"].job.pipe_to) == ({"url": URL}, "")

@@ -10,7 +10,7 @@ from meshcron.domain.model import History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.forms import job_patch
-from meshcron.web.widgets.job_fields import Texts, checksums, form_values, merged, normalized, patch
+from meshcron.web.widgets.job_fields import form_values, normalized, patch
 
 SYSTEMS = ["linux", "linux", "darwin"]
 FULL = Job(
@@ -107,18 +107,6 @@ def test_the_error_for_an_invalid_value_names_its_field(field: str, text: str) -
     with pytest.raises(InvalidRequest) as caught:
         edited(FULL, **{field: text})
     assert caught.value.field == field
-
-
-def test_merging_concurrent_edits_keeps_both_and_reports_conflicts() -> None:
-    """If both users changed the same field, the submitting user's value is kept, and the field is reported as a
-    conflict."""
-    given = form_values(FULL)
-    mine: Texts = given | {"timeout": "3h", "schedule": "1 1 * * *"}
-    theirs: Texts = given | {"retries": "5", "schedule": "2 2 * * *"}
-    both, fields = merged(mine, theirs, checksums(given))
-    assert both == given | {"timeout": "3h", "retries": "5", "schedule": "1 1 * * *"}
-    assert fields == {"schedule"}
-    assert merged(mine, theirs, "of another version")[0] == mine
 
 
 @pytest.mark.parametrize("typed", ["a=b,c=d", "a=b, c=d", "a=b;c=d", "a=b ; c=d"])
