@@ -122,9 +122,7 @@ def test_a_typed_name_stays_with_its_line(admin: Browser, changed: dict[str, str
 
 
 def test_a_typed_name_survives_errors_and_further_plans(admin: Browser, cluster: FakeCluster) -> None:
-    shown = submit(
-        admin, "/ui/import", admin.send("/ui/import", **PASTED), "import", name3="mine", timezone="no zone!"
-    )
+    shown = submit(admin, "/ui/import", admin.send("/ui/import", **PASTED), "import", name3="mine", timezone="no zone!")
     assert list(errors(shown)) == ["timezone"]
     shown = submit(admin, "/ui/import", shown, "import", timezone="UTC")
     cluster.fails = NoLeader("no majority")
