@@ -806,9 +806,10 @@ def test_the_monitoring_examples_of_the_manual_agree_with_the_status_of_jobs(tmp
         counts = "3 failed, 1 overdue, 1 missed, 1 unable to run, 1 waiting, 1 paused, 1 OK"
         headline = report.output("status").stdout.splitlines()[0]
         assert headline == f"5 of 9 jobs need attention ({counts}). nas is paused."
+        also = {"overdue-then-failed": "overdue", "missed": "unrunnable"}
         for status in set(MONITORED.values()):
             shown = [re.search(r"/ui/jobs/([\w-]+)", row)[1] for row in report.rows(f"/ui/jobs?status={status}")]
-            assert sorted(shown) == [name for name in MONITORED if MONITORED[name] == status]
+            assert sorted(shown) == [name for name in MONITORED if status in (MONITORED[name], also.get(name))]
 
         (tmp_path / "repaired").touch()
         server.call("POST", "/v1/unpause", {"tag": "meshcron.host=nas"})
