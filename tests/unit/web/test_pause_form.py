@@ -15,6 +15,7 @@ from tests.unit.web.reading import words
     ("path", "fields", "question"),
     [
         ("/ui/jobs/backup", {}, "Pause backup?"),
+        ("/ui/", {}, "Pause all schedules?"),
         ("/ui/jobs", {"pick": "backup"}, "Pause 1 job?"),
     ],
 )
