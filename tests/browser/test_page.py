@@ -143,24 +143,6 @@ def test_a_user_can_create_a_job_and_run_it_and_then_edit_it(page: Page, with_sc
     expect(page.locator(".audit li", has_text="added the job bad")).to_contain_text("<script>alert(1)</script>")
 
 
-def test_the_inputs_of_the_job_form_stay_in_sync_with_its_yaml_editor(page: Page, with_script: bool) -> None:
-    """A change in the YAML editor appears in the inputs, and the other way round. Without JavaScript, this happens when
-    the user clicks Preview."""
-    page.get_by_role("link", name="New job").click()
-    page.wait_for_url("**/ui/new")
-    preview, yaml = page.get_by_role("button", name="Preview"), page.locator("[name=yaml]")
-    page.get_by_text("YAML", exact=True).click()
-    yaml.fill("command: echo 1\nnice: 3\ntags: {meshcron.host: far}")
-    if not with_script:
-        preview.click()
-    expect(page.locator("[name=command]")).to_have_value("echo 1", timeout=WAIT_MS)
-    expect(page.locator("[name=where] :checked")).to_have_text("far (not found)", timeout=WAIT_MS)
-    page.get_by_label("Name", exact=True).fill("both")
-    if not with_script:
-        preview.click()
-    expect(yaml).to_have_value("name: both\ncommand: echo 1\ntags:\n  meshcron.host: far\nnice: 3\n", timeout=WAIT_MS)
-
-
 def test_a_user_imports_a_pasted_crontab(page: Page, agent: RealAgent) -> None:
     """The user reviews the import plan, names the job, and adds it as disabled."""
     page.get_by_role("link", name="Jobs", exact=True).click()

@@ -70,7 +70,7 @@ def test_the_machines_page_marks_a_paused_machine(admin, cluster):
 
 def test_a_job_can_be_created_while_all_schedules_are_paused(admin, cluster):
     admin.send("/ui/", do="pause", until="")
-    assert admin.send("/ui/new", name="a", schedule="@daily", command="true", revision="0", do="save").status == 303
+    assert admin.send("/ui/new", name="a", schedule="@daily", command="true", editing="form", do="save").status == 303
     assert "a" in cluster.views
 
 
