@@ -10,8 +10,6 @@ from msgspec.structs import replace
 from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_FAILURES, SECOND_US
 from meshcron.domain.model import Job, has_tags
 from meshcron.domain.moments import moment_of
-from meshcron.domain.reasons import UNKNOWN_USER as UNKNOWN_USER  # noqa: PLC0414
-from meshcron.domain.reasons import author as author  # noqa: PLC0414
 
 
 class Paused(Struct, frozen=True, omit_defaults=True):
