@@ -181,3 +181,11 @@ def test_a_secret_with_an_empty_line_is_saved_with_a_warning(admin, cluster):
     html = admin.send(PATH, do="set-secret", secret="KEY", value="hunter2\r\n\r\n").body.decode()
     assert ("ends with an empty line" in html, "hunter2" in html) == (True, False)
     assert ("secret", "KEY") in cluster.resources
+
+
+@pytest.mark.parametrize(("role", "has_settings"), [("viewer", False), ("editor", True)])
+def test_every_role_has_a_link_to_the_api_reference_and_an_editor_one_to_settings(
+    visit: Visit, role: str, has_settings: bool
+) -> None:
+    html = page(visit().sign_in(role), "/ui/jobs")
+    assert ('href="/docs"' in html, f'href="{PATH}"' in html) == (True, has_settings)
