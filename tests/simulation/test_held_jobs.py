@@ -81,7 +81,7 @@ def test_a_paused_machine_that_is_switched_off_causes_no_warning(site):
     assert words(site, pinned, either) == ["paused", "new"]
     site.do(commands.SetPaused(False, tag=f"{HOST_TAG}={site.worker.name}"))
     pause(site, site.workers[0])
-    assert statuses(site, either)[0].note == f"waiting for {site.worker.name}"
+    assert statuses(site, either)[0].note == f"{site.worker.name} is offline"
 
 
 @pytest.mark.parametrize(("drain", "expected"), [(False, "ok"), (True, "paused")])

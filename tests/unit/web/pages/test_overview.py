@@ -128,11 +128,16 @@ def test_the_overview_does_not_show_a_run_on_an_offline_machine_as_running(admin
         assert not re.findall(r'<(?:svg|rect|path) class="(?:mark )?run"', main), path
 
 
-def test_a_job_whose_only_machine_is_offline_waits_for_it(admin, cluster):
+def test_a_job_whose_machines_are_offline_waits_for_them_only_when_a_run_is_due(admin, cluster):
     cluster.add_job("backup", tags={"role": "web"})
+    cluster.add_execution("backup")
     cluster.failed = {"agent1", "agent2"}
-    assert "backup is waiting for agent1 and agent2" in words(page(admin, "/ui/"))
+    shown = words(page(admin, "/ui/"))
+    assert ("There are warnings." in shown, "waiting" in shown) == (True, False)
+    assert "OK agent1 and agent2 are offline" in words(page(admin, "/ui/jobs?status=ok"))
     assert listed(admin, "/ui/jobs?status=unrunnable") == []
+    cluster.add_execution("backup", Status.ARMED, scheduled_wall_us=NOW_US - MINUTE_US, started_wall_us=0)
+    assert listed(admin, "/ui/jobs?status=waiting") == ["backup"]
 
 
 def test_the_overview_shows_why_a_run_is_late(admin, cluster):
