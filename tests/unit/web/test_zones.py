@@ -20,7 +20,7 @@ def test_each_list_of_next_runs_names_its_zone(admin, cluster, path, heading):
     assert f"{heading} (UTC)" in words(page(admin, path))
 
 
-@pytest.mark.parametrize("path", ["/ui/jobs/a", "/ui/upcoming"])
+@pytest.mark.parametrize("path", ["/ui/", "/ui/jobs/a", "/ui/upcoming"])
 @pytest.mark.parametrize(
     ("fields", "shown"),
     [
