@@ -53,7 +53,7 @@ def test_a_standalone_job_on_offline_machines_is_not_shown_as_having_no_machine(
 def test_a_standalone_job_that_was_paused_on_its_own_machine_is_shown_as_paused(admin, cluster):
     run(cluster, "backup", "r1", two=Status.SUCCESS)
     cluster.add_holder("backup", "two", paused=Paused(""))
-    assert last_cell(admin, "?status=paused").startswith("paused paused on two")
+    assert last_cell(admin, "?status=paused").startswith("paused on two")
 
 
 def test_a_success_on_one_machine_does_not_hide_a_failure_on_another(admin, cluster):
