@@ -89,7 +89,8 @@ def message(wrong: object, name: str = "") -> Markup:
     if not isinstance(wrong, InvalidRequest | Conflict):
         return join(wrong)
     inner = "" if wrong.field == name else wrong.field.partition(".")[2]  # such as the name of a variable
-    why = wrong.why if not inner or inner.rpartition(".")[2].isdigit() else f"{inner} {wrong.why}"
+    separator = ": " if wrong.why.startswith("there ") else " "  # such a reason has a subject of its own
+    why = wrong.why if not inner or inner.rpartition(".")[2].isdigit() else f"{inner}{separator}{wrong.why}"
     return join(
         f"{why[:1].upper()}{why[1:]}", "" if why.endswith("?") else ".", f" Try: {wrong.hint}" if wrong.hint else ""
     )

@@ -67,3 +67,9 @@ def test_no_error_about_a_field_names_an_option_or_a_command() -> None:
             job_form(JOB | {path.partition(".")[0]: value})
         shown += map(str, by_input([caught.value], draft).values())
     assert [text for text in shown if re.search(r"meshcron [a-z]| --[a-z]|\bPUT\b|PATCH", text)] == []
+
+
+def test_an_unknown_secret_is_named_before_the_reason(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.fails = InvalidRequest("secrets.KEY", "there is no such secret")
+    html = admin.post("/ui/new", **new_form(admin) | JOB).body.decode()
+    assert errors(html) == {"secrets": "KEY: there is no such secret."}
