@@ -1,4 +1,4 @@
-"""The History page on a phone."""
+"""The lists of runs on a phone."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from tests.browser.screenshots import problems
 pytestmark = pytest.mark.browser
 
 
-def test_a_phone_shows_the_machine_and_the_message_of_a_run(phone: Page, cluster: DemoCluster) -> None:
+@pytest.mark.parametrize("path", ["/ui/history?job=copy", "/ui/jobs/copy"])
+def test_a_phone_shows_the_machine_and_the_message_of_a_run(phone: Page, cluster: DemoCluster, path: str) -> None:
     message = f"cannot open /srv/{'x' * 80}"
     cluster.add_job("copy")
     due_us = cluster.wall_us - SECOND_US
     cluster.add_execution("copy", Status.FAILED, agent="nas", output_tail=f"{message}\n", scheduled_wall_us=due_us)
-    phone.goto("/ui/history?job=copy")
+    phone.goto(path)
     expect(phone.get_by_role("cell", name="nas", exact=True)).to_be_visible()
     expect(phone.get_by_role("cell", name=message)).to_be_visible()
     assert problems(phone, axe=False) == []

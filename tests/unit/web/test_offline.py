@@ -60,7 +60,7 @@ def test_a_run_is_not_listed_as_ok_on_the_machine_that_missed_it(admin, cluster)
     cluster.add_job("backup")
     run(cluster, "backup", "r2", one=Status.SUCCESS)
     miss(cluster, *MISSED[0])
-    assert '<td class="wide"><a href="/ui/machines/one">one</a></td>' in page(admin, "/ui/jobs/backup")
+    assert '<td class="machines"><a href="/ui/machines/one">one</a></td>' in page(admin, "/ui/jobs/backup")
 
 
 def test_the_jobs_page_names_the_lock_that_a_first_run_waits_for(admin, cluster):
