@@ -59,7 +59,7 @@ def time_requests(agent: Agent, requests: int, path: str = PAGE) -> tuple[list[f
 
 
 def open_page(agent: Agent, path: str, at: float, until: float) -> None:
-    """Reload the page as a browser does while jobs run each second (web/static/frame.js). Each request names the state
+    """Reload the page as a browser does while jobs run each second (web/static/live.js). Each request names the state
     of the current page. The pause after it is 30 times its duration, between one second and ten."""
     time.sleep(max(0.0, at - time.time()))
     state = ""
