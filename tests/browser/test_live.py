@@ -85,7 +85,7 @@ def test_the_open_page_of_a_deleted_job_shows_that_it_no_longer_exists(page, age
     page.goto(f"{agent.url}/ui/jobs/short-lived")
     expect(page.locator("[data-live]").first).to_have_text("Live")
     agent.call("DELETE", "/v1/jobs/short-lived")
-    expect(page.locator(".no-contact")).to_contain_text("What it shows no longer exists.")
+    expect(page.locator(".no-contact")).to_contain_text("What it shows was deleted or renamed.")
     agent.add("short-lived")
     expect(page.locator(".no-contact")).to_be_hidden()
 

@@ -32,7 +32,7 @@ function showState() {
   $('.no-contact').hidden = !isStale;
   $('.toast').hidden = isStale || !isHeld;
   if ($('.others')) $('.others').hidden = isGone;
-  setText($('[data-contact]'), isGone ? 'What it shows no longer exists.' : `No response since ${since}, retrying.`);
+  setText($('[data-contact]'), isGone ? 'What it shows was deleted or renamed.' : `No response since ${since}, retrying.`);
   setText($('[data-live]'), isStale ? 'Out of date' : isHeld ? 'Partly out of date' : 'Live');
 }
 

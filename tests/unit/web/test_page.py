@@ -70,6 +70,7 @@ def test_the_failover_links_of_a_proxied_page_include_the_leader_but_not_the_pro
     page = browser._client("GET", "/ui/jobs", headers=headers_sent).body.decode()
     assert '<a href="http://10.0.0.1:8080/ui/jobs">agent1</a>' in page
     assert "http://10.0.0.2" not in page
+    assert "Served by agent2 · Leader: agent1" in page
 
 
 def test_a_form_without_the_csrf_token_of_the_session_is_rejected(admin: Browser) -> None:
