@@ -194,6 +194,33 @@ def test_a_page_gains_the_parts_that_it_lacked(browser, agent):
     wait_to_see(browser, "aside", "backup")
 
 
+def test_the_list_of_calendars_updates(browser, agent):
+    browser.open(f"{link(agent.directory)}calendars")
+    agent.call("PUT", "/v1/calendars/holidays", {"text": "2040-12-24"})
+    wait_to_see(browser, ".calendars", "holidays")
+
+
+def test_a_form_that_was_sent_to_a_stopped_agent_has_its_input_when_it_is_opened_again(browser, agent):
+    browser.open(f"{link(agent.directory)}jobs")
+    browser.click_and_load("//a[normalize-space()='New job']")
+    fields = {"name": "backup", "schedule": "0 3 * * *", "command": "echo saved"}
+    for name, text in fields.items():
+        browser.fill(f".editor [name={name}]", text)
+    url, port = agent.url, port_of(agent)
+    agent.stop()
+    browser.evaluate("void setTimeout(() => document.querySelector('.editor button.main').click())")
+    wait_for(lambda: browser.holds("!document.querySelector('.editor')"), "the browser's error page")
+    restart(agent, port)
+    browser.open(f"{url}/ui/jobs")
+    browser.click_and_load("//a[normalize-space()='New job']")
+    assert {name: browser.value(f".editor [name={name}]") for name in fields} == fields
+
+    browser.click_and_load(".editor button.main")
+    assert agent.jobs() == ["backup"]
+    browser.click_and_load("//a[normalize-space()='New job']")
+    assert browser.value(".editor [name=name]") == ""
+
+
 def test_follow_has_the_whole_output_after_a_restart_of_the_jobs_agent(browser, pair, tmp_path):
     serving, running = pair.leader, pair.followers[0]
     back, end = tmp_path / "back", tmp_path / "end"

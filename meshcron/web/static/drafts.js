@@ -5,8 +5,9 @@ const VISITS_KEY = `${ROOT} visits`, SIGNED_OUT_KEY = `${ROOT} signed out`;
 const VISITS_MAX = 20;
 const here = location.pathname + location.search;
 export const isPosted = 'posted' in document.body.dataset; // this page is the response to a form
+const isRedirected = performance.getEntriesByType('navigation')[0]?.redirectCount > 0;
 
-// A visit is {id, url, drafts, sent, awaitsSignIn}. The ID is its time. `drafts` has the values of each field of each
+// A visit is {id, url, drafts, sent, isInterrupted}. The ID is its time. `drafts` has the values of each field of each
 // form, by their names. `sent` names the form that was just submitted.
 const visit = {id: history.state?.id ?? Date.now(), url: here, drafts: {}};
 
@@ -97,16 +98,16 @@ export function restoreDrafts(parent) {
 function awaitSignIn(visits) {
   const next = new URLSearchParams(location.search).get('next');
   const interrupted = next && visits.findLast(other => other.url.endsWith(next));
-  if (interrupted) interrupted.awaitsSignIn = true;
+  if (interrupted) interrupted.isInterrupted = true;
 }
 
-export const interruptedUrl = () => readVisits().findLast(other => other.awaitsSignIn)?.url;
+export const interruptedUrl = () => readVisits().findLast(other => other.isInterrupted)?.url;
 
 // A form that was accepted ends with a redirect. Otherwise the response may show the form again, with the input.
 function followSubmission(sender) {
   const name = sender.sent, form = document.querySelector(`form[data-draft="${name}"]`);
   if (form && isPosted) return form;
-  if (performance.getEntriesByType('navigation')[0]?.redirectCount) delete sender.drafts[name];
+  if (isRedirected) delete sender.drafts[name];
   return null;
 }
 
@@ -116,12 +117,14 @@ export function startVisit() {
   const isResponse = sender && sender.id !== visit.id && !isSignIn && document.referrer.endsWith(sender.url);
   const shownAgain = isResponse && followSubmission(sender);
   if (isSignIn) awaitSignIn(visits);
+  // A form that got no response, as from a stopped agent: the browser's error page may have replaced its entry.
+  if (sender && !isResponse && !isPosted && !isRedirected) sender.isInterrupted = true;
   const earlier = visits.find(other => other.id === visit.id)
     ?? (history.state?.id > read(SIGNED_OUT_KEY) ? history.state : null)
-    ?? visits.findLast(other => other.awaitsSignIn && other.url === here);
+    ?? visits.findLast(other => other.isInterrupted && other.url === here);
   for (const other of visits) {
     delete other.sent;
-    if (other.url === here && !isPosted) Object.assign(other, {url: '', awaitsSignIn: false}); // superseded by this visit
+    if (other.url === here && !isPosted) Object.assign(other, {url: '', isInterrupted: false}); // superseded by this visit
   }
   if (visits.length) write(VISITS_KEY, visits);
   if (shownAgain) {
