@@ -91,7 +91,16 @@ class Firefox:
         return str(self.command("WebDriver:FindElement", using=using, value=selector)[ELEMENT])
 
     def click(self, selector: str) -> None:
-        self.command("WebDriver:ElementClick", id=self._find(selector))
+        """As Playwright does, finds the element again if a live update has replaced it before the click."""
+        deadline = time.monotonic() + WAIT_SECONDS
+        while True:
+            try:
+                self.command("WebDriver:ElementClick", id=self._find(selector))
+            except FirefoxError as error:
+                if "stale element reference" not in str(error) or time.monotonic() > deadline:
+                    raise
+            else:
+                return
 
     def click_and_load(self, selector: str) -> None:
         """Clicks a link or a button, and waits for the next page. `click` can return before a form is submitted."""

@@ -6,8 +6,9 @@ CI runs these tests in Chromium. By name, they run in Firefox.
 from __future__ import annotations
 
 import json
+import signal
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -113,34 +114,36 @@ def test_a_page_says_that_it_is_out_of_date_until_its_stopped_agent_is_back(brow
     wait_to_see(browser, "h1", "A job needs attention.")
 
 
-def test_a_page_says_that_it_is_out_of_date_while_its_agent_is_frozen(browser, pair):
-    """The event stream stays open, and requests hang instead of failing."""
-    frozen = pair.followers[0]
-    browser.open(link(frozen.directory))
+@contextmanager
+def frozen(browser, agent):
+    """Freezes the agent right after a response, while the page's event stream is open. That is noticed last."""
+    browser.open(link(agent.directory))
     wait_for_contact(browser)
-    frozen.pause()
+    agent.add("backup")
+    wait_to_see(browser, ".health", "1 job")
+    agent.add("purge")  # the first job has made the page load again
+    wait_to_see(browser, ".health", "2 jobs")
+    agent.process.send_signal(signal.SIGSTOP)
     try:
-        wait_for_notice(browser)
+        yield
     finally:
-        frozen.resume()
+        agent.process.send_signal(signal.SIGCONT)
+
+
+def test_a_page_says_that_it_is_out_of_date_while_its_agent_is_frozen(browser, agent):
+    """Requests hang instead of failing."""
+    with frozen(browser, agent):
+        wait_for_notice(browser)
     wait_for_contact(browser)
 
 
 @pytest.mark.named
 @pytest.mark.timed
-def test_the_notice_about_a_frozen_agent_takes_at_most_30_s(browser, pair):
-    """The worst moment is right after a response."""
-    frozen = pair.followers[0]
-    browser.open(link(frozen.directory))
-    frozen.add("backup")
-    wait_to_see(browser, ".health", "1 job")
-    frozen.pause()
-    began = time.monotonic()
-    try:
+def test_the_notice_about_a_frozen_agent_takes_at_most_30_s(browser, agent):
+    with frozen(browser, agent):
+        began = time.monotonic()
         wait_to_see(browser, ".no-contact")
-    finally:
-        frozen.resume()
-    assert time.monotonic() - began < 30
+        assert time.monotonic() - began < 30
 
 
 def test_an_unfolded_group_updates_and_a_selection_holds_only_its_own_part(browser, agent):
