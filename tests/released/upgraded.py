@@ -163,7 +163,8 @@ def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
     recorded = json.loads((agent.unpacked / "health.json").read_bytes())
     expected = {name: recorded[name] for name in names}
     current = {name: agent.call("GET", f"/v1/jobs/{quote(name)}")["health"] for name in names}
-    assert known_part(current, expected) == expected
+    kept = known_part(current, expected)
+    assert kept == expected, {name: (kept[name], expected[name]) for name in names if kept[name] != expected[name]}
 
 
 def assert_past_times_are_kept(agent: UpgradedAgent) -> None:
