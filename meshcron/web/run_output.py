@@ -20,7 +20,7 @@ OUTPUT_BYTES = 256 * 1024
 """The page shows this many bytes from the end of an output. The rest is a download."""
 
 OUTPUT_LINES = 10_000
-"""Of those bytes, the page shows at most this many lines. It is rendered in one step, during which no job starts."""
+"""The most lines that the page shows of those bytes. It is rendered in one step, during which no job starts."""
 
 LONG_LINE_BYTES = 4096
 """If those bytes begin within a line, such as a progress bar, this much of its end is shown. Less is dropped."""

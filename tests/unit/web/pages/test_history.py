@@ -53,7 +53,7 @@ def test_successful_runs_of_frequent_jobs_are_hidden_by_default(admin: Browser, 
 
 
 def test_history_pagination_lists_every_run_exactly_once(admin: Browser, cluster: FakeCluster) -> None:
-    """Of the 250 runs, 200 were due at the same time, so a page boundary falls among them."""
+    """200 of the 250 runs were due at the same time, so a page boundary falls among them."""
     cluster.add_job("a")
     for ago in (*range(250, 200, -1), *[200] * 200):
         ran(cluster, "a", ago=ago)
