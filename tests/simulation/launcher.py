@@ -10,6 +10,7 @@ from meshcron.core import events
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Ending, Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
+from meshcron.formats.run_as import other_users
 
 if TYPE_CHECKING:
     from tests.simulation.host import Host
@@ -53,7 +54,7 @@ class Launcher:
         host = self._host
         busy = self.holding & (host.processes.keys() | host.barriers.waiting.keys())
         assert len(busy) <= host.slots, f"17: {len(busy)} processes of {host.name} in {host.slots} slots"
-        if launched in busy and len(busy) > host.slots - host.slots // 8:
+        if launched in busy and len(busy) > host.slots - host.slots // 8 and not other_users(host.facts):
             records = self._world.latest_records
             same_job = [one for one in busy if records[one].uid == records[launched].uid]
             assert same_job == [launched], f"44: {launched} takes a kept slot of {host.name}, although its job has one"

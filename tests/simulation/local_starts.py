@@ -136,7 +136,9 @@ class LocalStarts:
         if was_full or machine.is_full:
             self.disturb(host, 0)
         wall_us = host.now().wall_us
-        was_blocked, machine.blocked = machine.blocked, set(filter(agent.runner.slots.blocks, agent.standalone.holds))
+        holds, blocks = agent.standalone.holds, agent.runner.slots.blocks
+        was_blocked = machine.blocked
+        machine.blocked = {uid for uid, hold in holds.items() if hold.definition and blocks(hold.spec)}
         machine.blocked_us.update(dict.fromkeys(was_blocked | machine.blocked, self._world.now_us))
         for uid, hold in agent.standalone.holds.items():
             for id_, start in hold.mark.running.items():

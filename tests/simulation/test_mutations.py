@@ -560,7 +560,7 @@ MUTATIONS = (
         "slots are kept for jobs that have none",
         Slots,
         "blocks",
-        "self.kept > 0",
+        "self._kept(user) > 0",
         "False",
         lambda: hanging_jobs.test_other_jobs_run_on_time_beside_a_job_that_hangs_at_each_run(standalone=False),
         "44: .* takes a kept slot",

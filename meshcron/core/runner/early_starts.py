@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from meshcron.core.clocks import BACK_US, ClusterClock
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.core.runner.slots import Slots
+from meshcron.core.runner.specs import Specs
 from meshcron.domain.model import Barrier
 from meshcron.formats.messages import Order
 
@@ -27,10 +28,11 @@ AHEAD_MAX_US = 50_000
 class EarlyStarts:
     """Decides which executions are spawned early, and which of the waiting processes must be cancelled."""
 
-    def __init__(self, seen: Mapping[str, LocalExecution], clock: ClusterClock, slots: Slots) -> None:
+    def __init__(self, seen: Mapping[str, LocalExecution], clock: ClusterClock, slots: Slots, specs: Specs) -> None:
         self._seen = seen
         self._clock = clock
         self._slots = slots
+        self._specs = specs
         self.lead_us = LEAD_US
         self._candidates: list[tuple[int, str]] = []
         """A heap of (due time, execution id)."""
@@ -89,7 +91,7 @@ class EarlyStarts:
             seen = self._seen.get(execution_id)
             if seen is None or seen.state != "accepted" or seen.order is None:
                 continue
-            if not self._slots.blocks(seen.order.uid):
+            if not self._slots.blocks(self._specs[seen.order.digest]):
                 barrier = Barrier(self._clock.boot_us(due_us), self._clock.boot_us(seen.start_by_cluster_us))
                 self._waiting[execution_id] = due_us, barrier.opens_boot_us
                 return seen, seen.order, barrier

@@ -11,6 +11,7 @@ from meshcron.core import effects, events
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Effect, Persist
 from meshcron.core.runner.runner import Runner
+from meshcron.core.runner.slots import Slots
 from meshcron.core.runner.specs import spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
@@ -49,6 +50,8 @@ class Hand:
     def __init__(self, slots: int = 2) -> None:
         self.disk = Disk()
         self.slots = slots
+        self.users: tuple[str, ...] = ()
+        """The setting `run_as`."""
         self.lead_us = 0
         """How early processes are spawned. A change takes effect at the next start."""
         self.boot_us = BOOT_US
@@ -92,7 +95,9 @@ class Hand:
         """Start a new runner from the contents of the disk."""
         self.incarnation += 1
         self.persists = 0
-        self.runner = Runner(NODE, "one", self.incarnation, self.slots, self.disk.load(), ClusterClock())
+        self.runner = Runner(
+            NODE, "one", self.incarnation, Slots(self.slots, self.users), self.disk.load(), ClusterClock()
+        )
         self.runner.early.lead_us = self.lead_us
         self.do(self.runner.resume)
         return self

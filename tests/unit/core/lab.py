@@ -39,6 +39,7 @@ class Lab:
         self.disk = disk or Disk()
         self.slots = slots
         self.tags = tags or {"role": "web"}
+        self.facts = {"meshcron.os": "linux"}
         self.boot_us = BOOT_US
         self.wall_shift_us = START_WALL_US - BOOT_US
         self.slept_us = 0
@@ -117,7 +118,7 @@ class Lab:
             incarnation=self.incarnation,
             boot_start=self.boot_start,
             tags=self.tags,
-            facts={"meshcron.os": "linux"},
+            facts=self.facts,
             slots=self.slots,
             horizon_us=3 * SECOND_US,
             cluster=CLUSTER,
