@@ -18,6 +18,9 @@ from meshcron.errors import InvalidRequest
 JOBS_MAX = 1000
 """The maximum number of standalone jobs in a cluster. One message lists all that a machine holds."""
 
+NOT_POSSIBLE = "is not possible for a standalone job"
+"""The words with which an option that needs the cluster is refused."""
+
 STARTS_NO_MORE = "stopped"
 """The reason in the report of a leaving machine that has stopped a job's schedule, and waits for its runs to end."""
 
@@ -156,6 +159,4 @@ def check_standalone(job: Job) -> None:
     )
     for key, is_set, why in refused:
         if is_set:
-            raise InvalidRequest(
-                key, f"is not possible for a standalone job: {why}", "change it, or turn standalone off"
-            )
+            raise InvalidRequest(key, f"{NOT_POSSIBLE}: {why}", "change it, or turn standalone off")

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest, one_line
 from meshcron.cli.base.long_help import LongHelp
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
@@ -43,6 +43,7 @@ from meshcron.cli.jobs.typed_schedule import (
 )
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.model import HOST_TAG, OS_TAG
+from meshcron.domain.standalone import NOT_POSSIBLE
 
 EXAMPLES = """\
 meshcron set backup --schedule '30 2 * * *' --tz Europe/Berlin --on nas
@@ -62,6 +63,9 @@ COMMON = {
 COMMAND = "meshcron.command"
 """The key in click's context for the arguments after `--`."""
 
+TYPED = "meshcron.typed"
+"""The key in click's context for all arguments."""
+
 
 class AfterDashes(LongHelp):
     """A click command that accepts a job's command only after `--`. An extra argument before `--` is an error."""
@@ -69,6 +73,7 @@ class AfterDashes(LongHelp):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the arguments after `--` into the context."""
         refuse_unquoted_pipe(args)
+        ctx.meta[TYPED] = tuple(args)
         if "--" in args:
             at = args.index("--")
             args, ctx.meta[COMMAND] = args[:at], tuple(args[at + 1 :])
@@ -144,6 +149,7 @@ def set_(
         response = client.call("PATCH", url_path("jobs", name), query=WITH_HINTS, body=changes)
     except ApiFailure as error:
         _explain_zone(client, name, changes, error)
+        _explain_standalone(name, changes, error)
         raise with_nearest(client, name, with_options(error)) from None
     screen.result(response.value)
     print_saved(screen, "Updated", response.value, response.headers.get(HOLDS_FROM, ""))
@@ -167,6 +173,18 @@ def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) ->
         return
     try_this = f"meshcron set {shlex.quote(name)} --schedule {shlex.quote(rest.strip())} --tz {changes['timezone']}"
     raise Failure(f"the schedule names a time zone itself ({prefix}). Try: {try_this}", USAGE)
+
+
+def _explain_standalone(name: str, changes: Job, error: ApiFailure) -> None:
+    """Raise Failure with a command that works if a standalone job cannot have one of the changes."""
+    if NOT_POSSIBLE not in error.reason or "standalone" in changes:
+        return
+    typed = click.get_current_context().meta[TYPED]
+    at = typed.index("--") if "--" in typed else len(typed)
+    remedy = shlex.join(["meshcron", "set", *typed[:at], "--no-standalone", *typed[at:]])
+    if one_line(remedy) != remedy:  # the message would change an argument
+        remedy = f"meshcron set {shlex.quote(name)} --no-standalone, and repeat this command"
+    raise Failure(f"{error.reason}. To let the leader start the job: {remedy}", USAGE)
 
 
 def _option_and_key(cleared: str) -> tuple[str, str]:

@@ -147,9 +147,35 @@ def test_a_job_remembers_its_line_if_a_file_without_the_mark_replaces_it(machine
     assert_round_trip(machine, "report-agent1", "tidy-agent1")
 
 
-def test_take_over_makes_the_stored_jobs_standalone_if_it_is_asked_to(machine):
-    import_(machine, "--take-over", "--standalone")
-    assert [job["standalone"] for job in jobs(machine).values()] == [True, True]
+def test_take_over_leaves_an_ordinary_job_ordinary(machine):
+    machine.run("set", "tidy-agent1", "--no-standalone")
+    assert "meshcron set tidy-agent1 --standalone" in import_(machine, "--take-over")
+    assert {name: job.get("standalone", False) for name, job in jobs(machine).items()} == {
+        "report-agent1": True,
+        "tidy-agent1": False,
+    }
+
+
+@pytest.mark.parametrize(
+    ("options", "field"),
+    [
+        (("--lock", "disk", "--env", "A=b c", "--", "echo 'a b'"), "lock"),
+        (("--parent", "report-agent1"), "parent_jobs"),
+        (("--concurrency", "queue"), "concurrency"),
+    ],
+)
+def test_the_refusal_of_an_option_that_needs_the_leader_has_a_command_that_works(machine, options, field):
+    refused = machine.run("set", "tidy-agent1", *options, code=2)
+    pasted = shlex.split(refused.stderr.partition("start the job: meshcron ")[2])
+    assert [arg for arg in pasted if arg != "--no-standalone"] == ["set", "tidy-agent1", *options]
+    before = jobs(machine)["tidy-agent1"].get(field)
+    machine.run(*pasted)
+    assert jobs(machine)["tidy-agent1"][field] != before
+
+
+def test_a_refusal_does_not_print_a_command_that_it_would_change(machine):
+    refused = machine.run("set", "tidy-agent1", "--lock", "disk", "--", "one\ntwo", code=2)
+    assert refused.stderr.endswith("meshcron set tidy-agent1 --no-standalone, and repeat this command\n")
 
 
 def test_apply_warns_if_an_export_undoes_a_take_over(machine, tmp_path):

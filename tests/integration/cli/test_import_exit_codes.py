@@ -50,9 +50,9 @@ def test_pasted_remedies_correct_the_jobs_and_they_still_belong_to_their_lines(
 ) -> None:
     """The remedies are pasted before or after the take-over. No job is added twice, and all are given back."""
     machine.file.write_text(TEXT)
-    printed = plan(machine, *first, dialect=dialect)
+    printed = plan(machine, *first, "--no-standalone", dialect=dialect)
     assert "a run fails if its exit code is not 0" in printed
-    again = plan(machine, "--dry-run", dialect=dialect)
+    again = plan(machine, "--dry-run", "--no-standalone", dialect=dialect)
     remedies = [line.partition("Try: meshcron ")[2] for line in printed.split("\n") if "Try: " in line]
     assert [remedy in again for remedy in remedies] == [True] * 6
     for remedy in remedies:
@@ -74,7 +74,7 @@ def test_pasted_remedies_correct_the_jobs_and_they_still_belong_to_their_lines(
         ("@daily bash -c '[[ -e flag ]] && work'", (), "then work; fi"),
         ("TZ=Asia/Tokyo\n0 3 * * 0 [ $(date +\\%d) -le 7 ] && work", (), "then work; fi"),
         ("@daily work 2>&1 | grep -Ev 'a|b'", (), "Remove the filter"),
-        ("@daily flock -n a one\n@daily flock -n a two", ("--standalone",), "Add -E 0 to flock"),
+        ("@daily flock -n a one\n@daily flock -n a two", (), "Add -E 0 to flock"),
         ("@daily flock -n a work", ("--dialect", "busybox"), ""),
         ("@reboot flock -n a work", (), ""),
         ("SHELL=/usr/bin/fish\n@daily test -e flag && work", (), ""),

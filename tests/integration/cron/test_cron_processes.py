@@ -135,7 +135,7 @@ def test_a_scheduled_job_sees_what_it_sees_under_cron_except_for_the_documented_
     machine.agent.start("--slots=512", "--output-max=1MiB", **SYSTEMD)
     imported = {}
     for user in users:
-        for kind, flags in (("job", []), ("standalone", ["--standalone"])):
+        for kind, flags in (("job", ["--no-standalone"]), ("standalone", [])):
             imported[user, kind] = Crontab(machine, kind[0] + user[0], user)
             machine.meshcron("import", "crontab", "--user", user, *flags, "--take-over", "--yes")
     original = {user: Crontab(machine, "c" + user[0], user) for user in users}

@@ -70,7 +70,7 @@ def test_a_name_with_two_meanings_leads_to_both(cli):
         "add a @daily curl -o file",
         "add a @daily true --wait",
         "set a --time 02:00",
-        "import crontab --no-standalone",
+        "import crontab --no-take-over",
         "undelete a",
         "reload",
     ],

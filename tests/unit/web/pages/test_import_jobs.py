@@ -72,15 +72,14 @@ def test_the_import_page_needs_the_editor_role(visit: Visit) -> None:
     assert operator.get("/ui/import").status == 403
 
 
-def test_the_import_preview_recommends_standalone_jobs_until_that_option_is_selected(
-    admin: Browser, cluster: FakeCluster
+@pytest.mark.parametrize("choice", ["true", "false"])
+def test_imported_jobs_are_standalone_unless_the_user_clears_that_option(
+    admin: Browser, cluster: FakeCluster, choice: str
 ) -> None:
-    cluster.names["node-9"] = "nas"
-    assert b"Recommended: select Standalone" in admin.send("/ui/import", **PASTED).body
-    html = admin.send("/ui/import", **PASTED, standalone="true").body.decode()
-    assert "Recommended" not in html
-    admin.post("/ui/import", **PASTED | dict(HIDDEN.findall(html)) | {"do": "add", "standalone": "true"})
-    assert [view.job.standalone for view in cluster.views.values()] == [True, True]
+    assert 'name="standalone" value="true" checked' in page(admin, "/ui/import")
+    html = admin.send("/ui/import", **PASTED, standalone=choice).body.decode()
+    admin.post("/ui/import", **PASTED | dict(HIDDEN.findall(html)) | {"do": "add", "standalone": choice})
+    assert [view.job.standalone for view in cluster.views.values()] == [choice == "true"] * 2
 
 
 def test_the_plan_says_that_exit_codes_count_and_names_a_line_that_would_fail(admin):
