@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from asyncio import AbstractEventLoop
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
-from meshcron.runtime.processes.output import read_output
+from meshcron.runtime.processes.output import OutputFile, read_output
 from meshcron.runtime.processes.record import Process
 
 DROPS_PER_ITERATION = 50
@@ -29,7 +30,7 @@ class _Left(Struct, frozen=True):
 class KeptOutputs:
     """Manages the output of finished executions.
 
-    The size limit still applies if a background process keeps writing (`sleep 9 &`).
+    The size limit still applies if a background process keeps writing (`sleep 9 &`), also after a restart.
     """
 
     def __init__(self, directories: ExecutionDirectories, bytes_max: int) -> None:
@@ -37,15 +38,24 @@ class KeptOutputs:
         self._bytes_max = bytes_max
         self._left: dict[str, _Left] = {}
         self._written: dict[str, Process] = {}
+        self._inherited: dict[str, Process] = {}
+        """Like `_written`, but from before the agent's restart, so their processes are unknown."""
         self._drops: list[str] = []
         self.kept_bytes = 0
         """The approximate total of output bytes that `forget` has kept since the agent started. It never decreases."""
 
+    def start(self) -> None:
+        """Continue to watch the outputs that were still being written when the agent stopped. Raises OSError."""
+        for link in self._directories.written.iterdir():
+            with suppress(OSError):  # an unreadable file must not prevent the start
+                output = OutputFile.open(str(link), self._bytes_max, create=False)
+                self._inherited[link.name] = Process(link.name, 0, 0, -1, output, over=True)
+
     def close(self) -> None:
         """Close the output files that are still being watched."""
-        for process in self._written.values():
-            process.output.close()
-        self._written.clear()
+        for watched in (self._written, self._inherited):
+            while watched:
+                watched.popitem()[1].output.close()
 
     def written(self, execution_id: str) -> Process | None:
         """Return the finished execution with this ID if one of its processes is still writing output, otherwise
@@ -63,6 +73,11 @@ class KeptOutputs:
         if writers:
             self._left[process.execution_id] = _Left(empty=False, reusable=False, bytes=size)
             self._written[process.execution_id] = process
+            if inherited := self._inherited.pop(process.execution_id, None):
+                inherited.output.close()
+            elif path := self.path(process.execution_id):
+                with suppress(OSError):  # the disk is full, or has no hard links
+                    (self._directories.written / process.execution_id).hardlink_to(path)
             return
         self._left[process.execution_id] = _Left(size == 0, size == 0 and process.output.is_reusable(), size)
         process.output.close()
@@ -72,16 +87,23 @@ class KeptOutputs:
 
         Returns whether any such output remains, and whether any is growing fast.
         """
-        fast = [process for process in self._written.values() if process.keep_bounded()]
+        fast = [process for process in (self._written | self._inherited).values() if process.keep_bounded()]
         for process in [process for process in self._written.values() if not process.still_written()]:
             self._let_go(process)
-        return bool(self._written), bool(fast)
+        for process in [process for process in self._inherited.values() if not process.still_written()]:
+            self._stop_watching(self._inherited.pop(process.execution_id))
+        return bool(self._written or self._inherited), bool(fast)
+
+    def _stop_watching(self, process: Process) -> None:
+        process.output.close()
+        with suppress(OSError):
+            (self._directories.written / process.execution_id).unlink()
 
     def _let_go(self, process: Process) -> None:
         execution_id = process.execution_id
         del self._written[execution_id]
         size = min(process.output.total_bytes, self._bytes_max)
-        process.output.close()
+        self._stop_watching(process)
         if execution_id in self._left:
             self._left[execution_id] = _Left(size == 0, reusable=False, bytes=size)
         elif not size:

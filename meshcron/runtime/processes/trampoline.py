@@ -41,17 +41,23 @@ so that the job gets the default actions.
 _REPORT = 'echo "$s ${0##*/}" >&2; exit "$s"'
 
 ON_HOST = f"{_TRAPS}; ( . /proc/self/fd/3 ); s=$?; {_REPORT}"
-"""The trampoline for a job on the host.
+"""The trampoline for a job of the agent's user on the host.
 
 Its only argument is the execution's directory; the job itself is the script on descriptor 3 (`job_script`). A job that
 looks for a second copy of itself in the process table would otherwise find its own trampoline.
 """
 
-IN_CONTAINER = f'if cd -- "$1"; then shift; unset OLDPWD; {_TRAPS}; ( exec "$@" 2>&1 ); s=$?; else s=126; fi; {_REPORT}'
-"""The trampoline for a job in a container, whose descriptor 3 is the env file.
+THROUGH_PROGRAM = (
+    f'if cd -- "$1"; then shift; unset OLDPWD; {_TRAPS}; ( exec "$@" 2>&1 ); s=$?; else s=126; fi; {_REPORT}'
+)
+"""The trampoline for a job in a container or of another user. It has the agent's user, and runs no text of the job.
 
-Its arguments are the execution's directory, the working directory and the program that starts the engine's client.
+Its arguments are the execution's directory, the working directory, and the program that starts the engine's client or
+switches the user. That program gets descriptor 3 (the env file or the `job_script`), but not the status file.
 """
+
+READ_JOB_SCRIPT = (SHELL, "-c", ". /proc/self/fd/3")
+"""The command that follows the switch of user."""
 
 JOB_SCRIPT_FD = 3
 
@@ -114,7 +120,7 @@ def removing(directory: str) -> str:
     running.
 
     TERM cancels the deletion (_TRAPS), because a stopped job's programs may outlive the shell and need the files to
-    shut down. The agent deletes what is left. That includes the empty directory if the job's user may not delete it.
+    shut down. The agent deletes what is left.
     """
     command = f"{{ command -p rm -rf -- {shlex.quote(directory)}; }} 2>/dev/null"
     return f"trap {shlex.quote(command)} EXIT; "

@@ -600,6 +600,7 @@ def test_execution_directories_are_private(play: Play) -> None:
             Path("open"): 0o700,
             Path("kept"): 0o700,
             Path("spare"): 0o700,
+            Path("written"): 0o700,
             Path("open/a"): 0o700,
             Path("open/a/output"): 0o600,
             Path("open/a/status"): 0o600,

@@ -73,7 +73,7 @@ def test_the_process_limit_of_a_job_does_not_count_other_processes_of_the_same_u
     async def scenario(stage: Stage) -> None:
         user: dict[str, Any] = {"run_as_user": "daemon", "cwd": "/"}
         await stage.started("for n in 1 2 3 4 5 6 7 8 9; do sleep 60 & done; sleep 60", "others", **user)
-        await stage.until(lambda: threads_of(uid) >= before + 12)
+        await stage.until(lambda: threads_of(uid) >= before + 11)
         start = "for n in {}; do sleep 1 & done; wait; echo all"
         limits = Limits(processes=8)
         assert await stage.output(start.format("1 2 3 4 5 6 7"), "seven", limits=limits, **user) == "all\n"

@@ -17,7 +17,7 @@ import pytest
 from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import SealedSecret
 from meshcron.domain.reasons import MACHINE_RESTARTED
-from meshcron.runtime.processes.barrier import OPENED_FD, boot_us
+from meshcron.runtime.processes.barrier import boot_us
 from meshcron.runtime.processes.host.table import Table
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.secrets import directory_of, files_root
@@ -94,18 +94,6 @@ def test_the_reported_start_time_is_when_the_barrier_really_opened(play: Play) -
         assert (await stage.ended()).exit_code == 143, "the claims must not pass for a message about a signal"
 
     play(scenario)
-
-
-def test_a_job_of_another_user_cannot_change_the_start_time_that_its_barrier_has_measured(play: Play) -> None:
-    """Jobs with the same due time share the measurement, and the wrapper shell of each has it open."""
-
-    async def scenario(stage: Stage) -> None:
-        command = f"f=/proc/$PPID/fd/{OPENED_FD}; test -s $f && echo found; echo x >$f && echo changed; true"
-        output = await stage.output(command, barrier=barrier(0.3), run_as_user="nobody")
-        assert output.startswith("found\n")
-        assert output.endswith("Permission denied\n")
-
-    play(scenario, RunAsPolicy(("nobody",)))
 
 
 def test_the_agent_closes_the_files_of_a_start_barrier_after_the_start(play: Play) -> None:

@@ -17,8 +17,9 @@ from contextlib import suppress
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
-from meshcron.runtime.processes.host.table import PROC, ProcessCriteria, ProcessStat, Table
+from meshcron.runtime.processes.host.table import PROC, ProcessCriteria, ProcessStat, Table, user_of
 
 LOOK_SECONDS = 1.0
 """The time between two checks."""
@@ -102,12 +103,22 @@ def excesses(limited: Iterable[Limited]) -> list[Excess]:
     table = Table.taken()
     found = []
     for execution in limited:
-        used_bytes = memory_of(
-            [stat.pid for stat in table.family(execution.criteria, execution.known)], execution.bytes_max
-        )
+        used_bytes = memory_of(_counted(execution, table), execution.bytes_max)
         if used_bytes > execution.bytes_max:
             found.append(Excess(execution.execution_id, used_bytes, execution.bytes_max))
     return found
+
+
+def _counted(execution: Limited, table: Table) -> list[int]:
+    """Return the PIDs whose memory counts for an execution.
+
+    Every user can give a process the execution's mark, and so get the job killed. A process that is linked only by the
+    mark therefore counts only if its user also runs another process of the execution.
+    """
+    certain = table.family(replace(execution.criteria, mark=b""), execution.known)
+    marked = table.family(execution.criteria, execution.known) - certain
+    users = {user_of(stat.pid) for stat in certain} if marked else set()
+    return [stat.pid for stat in certain] + [stat.pid for stat in marked if user_of(stat.pid) in users]
 
 
 def memory_of(pids: Sequence[int], enough_bytes: int) -> int:

@@ -15,6 +15,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from meshcron.runtime.processes.host import syscalls
+from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 
 PROC = Path("/proc")
 
@@ -24,6 +25,7 @@ ENV_MARK = "MESHCRON_EXECUTION"
 _READ_BYTES = 4096
 """A read size that is enough for any /proc/PID/stat."""
 
+_NETWORK = NetworkMounts()
 
 TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
@@ -80,6 +82,15 @@ def threads_of(uid: int) -> int:
             if own in status:
                 count += int(status.partition(b"\nThreads:\t")[2].split(maxsplit=1)[0])
     return count
+
+
+def user_of(pid: int) -> int | None:
+    """Return the real UID of a process, or None if it is gone."""
+    try:
+        status = (PROC / str(pid) / "status").read_bytes()
+    except OSError:
+        return None
+    return int(status.partition(b"\nUid:\t")[2].split(maxsplit=1)[0])
 
 
 def children() -> list[ProcessStat]:
@@ -156,10 +167,10 @@ def is_trampoline(pid: int, directory: str) -> bool:
 def has_default_action(pid: int, number: int) -> bool:
     """Whether a process neither catches, ignores nor blocks a signal. False if the process is gone."""
     try:
-        lines = (PROC / str(pid) / "status").read_text(errors="replace").splitlines()
+        lines = (PROC / str(pid) / "status").read_bytes().split(b"\n")  # a process name may have other line breaks
     except OSError:
         return False
-    masks = [int(line.split()[1], 16) for line in lines if line.startswith(("SigBlk:", "SigIgn:", "SigCgt:"))]
+    masks = [int(line.split()[1], 16) for line in lines if line.startswith((b"SigBlk:", b"SigIgn:", b"SigCgt:"))]
     return bool(masks) and not any(mask >> (number - 1) & 1 for mask in masks)
 
 
@@ -245,15 +256,6 @@ class Table:
             if arguments_of(child.pid) != arguments_of(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
-
-    def mark(self, pid: int) -> bytes:
-        """Return the job's `MESHCRON_EXECUTION=...` environment entry, given the PID of its wrapper shell.
-
-        Returns empty bytes if the entry cannot be found.
-        """
-        start = os.fsencode(f"{ENV_MARK}=")
-        job = self.job(pid)
-        return next((entry for entry in self._trace(job).environment if entry.startswith(start)), b"") if job else b""
 
     def family(self, criteria: ProcessCriteria, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
         """Find all running processes of an execution. `known` are those found earlier.
@@ -345,9 +347,15 @@ def _directory_candidates(pid: int) -> list[bytes]:
 
 
 def file_of(pid: int, fd: int) -> tuple[int, int] | None:
-    """Return the st_dev and st_ino of a process's descriptor, or None if they cannot be read."""
+    """Return the st_dev and st_ino of a process's descriptor, or None if they cannot be read.
+
+    A file on a network file system is not accessed, because any user's process could block the agent with one.
+    """
+    link = PROC / str(pid) / "fd" / str(fd)
     try:
-        found = (PROC / str(pid) / "fd" / str(fd)).stat()
+        if _NETWORK.hold(link.readlink()):
+            return None
+        found = link.stat()
     except OSError:
         return None
     return found.st_dev, found.st_ino

@@ -16,7 +16,7 @@ from meshcron.domain.model import Launch, Limits
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User, why_not
-from meshcron.runtime.processes.trampoline import ON_HOST
+from meshcron.runtime.processes.trampoline import ON_HOST, THROUGH_PROGRAM
 
 ROOT = User("root", 0, 0, "/root")
 ALICE = User("alice", 1000, 1000, "/home/alice")
@@ -78,13 +78,13 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
     planner = Planner(RunAsPolicy(("bob",)), ROOT, TOOLS)
     as_bob = launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd="")
     plan = planner.plan(as_bob, DIRECTORY, User.named("bob"))
-    assert plan.argv[0] == TOOLS.setpriv
+    assert plan.argv[:6] == ["/bin/sh", "-c", THROUGH_PROGRAM, DIRECTORY, "/", TOOLS.setpriv]
     assert {"--reuid=1001", "--regid=1002", "--init-groups"} < set(plan.argv)
-    assert plan.argv[-4:] == ["/bin/sh", "-c", f"umask 077; {ON_HOST}", DIRECTORY]
-    assert "LD_PRELOAD" not in plan.env
+    assert plan.argv[-4:] == ["--", "/bin/sh", "-c", ". /proc/self/fd/3"]
+    assert plan.env == {}
     assert not any("LD_PRELOAD" in argument for argument in plan.argv)
     assert plan.script.decode().splitlines()[-3:] == [
-        "cd -- / || exit 126",
+        "cd -- /nowhere/bob 2>/dev/null || cd -- / || exit 126",
         "unset OLDPWD",
         "exec /bin/sh -c 'echo $LD_PRELOAD'",
     ]
@@ -95,6 +95,24 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
 def test_a_job_that_names_the_user_of_the_agent_starts_like_one_that_names_no_user(own: User) -> None:
     planner = Planner(RunAsPolicy(), own, TOOLS)
     assert planner.plan(launch(run_as_user=own.name), DIRECTORY) == planner.plan(launch(), DIRECTORY)
+
+
+@pytest.mark.parametrize("own", [ROOT, ALICE])
+def test_another_name_for_the_uid_of_the_agent_is_refused(own: User) -> None:
+    planner = Planner(RunAsPolicy(("alias",)), own, TOOLS)
+    with pytest.raises(InvalidRequest, match="'alias' has the UID of the agent's own user"):
+        planner.plan(launch(run_as_user="alias"), DIRECTORY, User("alias", own.uid, 5, "/"))
+
+
+@pytest.mark.parametrize("shell", [True, False])
+def test_no_field_of_another_users_job_reaches_a_process_of_root(shell: bool) -> None:
+    """Root's processes get `argv` and `env`, and those are the same for every job of a user."""
+    planner, bob = Planner(RunAsPolicy(("bob",)), ROOT, TOOLS), User("bob", 1001, 1002, "/home/bob")
+    plain = planner.plan(launch(run_as_user="bob"), DIRECTORY, bob)
+    fields = {"env": {"A": "b"}, "cwd": "/x", "umask": "000", "nice": 5, "limits": Limits(2**30, 9), "payload": "{}"}
+    for executor in ("shell", "http"):
+        full = planner.plan(launch("id", run_as_user="bob", shell=shell, executor=executor, **fields), DIRECTORY, bob)
+        assert (full.argv, full.env, full.is_for_sender) == (plain.argv, plain.env, False)
 
 
 def test_any_other_user_must_be_listed() -> None:
