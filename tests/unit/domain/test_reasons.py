@@ -35,6 +35,7 @@ CODES = {
     "late: the agent was away": (Reason.LATE, "missed"),
     "late: no free slot in time": (Reason.LATE, "missed"),
     "late: no free slot in time; paused has the most slots (56 of 64)": (Reason.LATE, "missed"),
+    "late: too many runs wait for a slot": (Reason.LATE, "missed"),
     "late: no free slot in time; user paused has 48 of 64 slots": (Reason.LATE, "missed"),
     "missed: nobody could run it in time; sync has the most slots (7 of 8)": (Reason.MISSED, "missed"),
     "missed: a later tick makes up for it; sync has the most slots (7 of 8)": (Reason.MISSED_SUPERSEDED, ""),

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.runner.early_starts import LEAD_US
+from meshcron.core.runner.slot_queue import USER_WAITING_MAX
 from meshcron.domain.model import Spec
 from tests.calls import calls_of
 from tests.unit.core.runner.test_slots import REMEDY, Machine, job_of, runs
@@ -196,6 +197,36 @@ def test_the_work_for_a_run_of_root_does_not_grow_with_the_number_of_blocked_job
         return calls_of(act)
 
     assert calls_beside(500) < 1.1 * calls_beside(20)
+
+
+# ---- how many wait
+
+QUEUE_FULL = "late: too many runs wait for a slot; user anna has 6 of 8 slots"
+
+
+def with_full_queue() -> SharedMachine:
+    machine = SharedMachine(8)
+    machine.order(*runs("anna.hang", 6))
+    machine.order(*runs("anna.hang", USER_WAITING_MAX, 6))
+    return machine
+
+
+def test_a_user_with_a_full_queue_may_queue_one_run_of_each_job_and_others_are_not_limited() -> None:
+    machine = with_full_queue()
+    machine.order(*runs("bob.hang", 10), *runs("root.hang", USER_WAITING_MAX + 10))
+    machine.order("anna.hang-next", *runs("anna.sync", 2))
+    assert set(machine.outcomes) == {(id_, "skipped", QUEUE_FULL) for id_ in ("anna.hang-next", "anna.sync-0001")}
+
+
+def test_a_run_that_starts_or_is_stopped_makes_room_in_the_queue_of_its_user() -> None:
+    machine = with_full_queue()
+    machine.stop("anna.hang-0500")
+    machine.ended("anna.hang-0000")
+    machine.acknowledge("anna.hang-0000")
+    machine.order(*runs("anna.hang", 3, 5000))
+    assert [outcome for outcome in machine.outcomes if outcome[1] == "skipped"] == [
+        ("anna.hang-5002", "skipped", QUEUE_FULL)
+    ]
 
 
 # ---- who is named
