@@ -306,6 +306,26 @@ def test_a_process_with_the_mark_of_another_users_execution_does_not_count_for_i
     play(scenario, POLICY)
 
 
+@pytest.mark.parametrize("may_check_descriptors", [True, False])
+def test_a_job_cannot_pass_for_the_trampoline_of_another_execution(play, home, monkeypatch, may_check_descriptors):
+    """After a restart, the agent searches for a trampoline whose PID it had not stored."""
+
+    def deny(*_, **__):
+        raise PermissionError
+
+    async def scenario(stage):
+        real = await stage.started("sleep 60", "real")
+        prefix = f"{stage.directory}/open/"
+        await stage.started(f"setsid sh -c 'echo $$ >{home}/pid; sleep 60; true' {prefix}real; true", **NOBODY)
+        await written(stage, home / "pid")
+        with monkeypatch.context() as patch:
+            if not may_check_descriptors:
+                patch.setattr(Path, "stat", deny)
+            assert table.Table.taken().trampolines(prefix)[f"{prefix}real"] == real.pid
+
+    play(scenario, POLICY)
+
+
 def test_the_name_of_a_process_cannot_pass_for_a_line_of_its_status(play, home):
     async def scenario(stage):
         await stage.started(f"printf '\\rSigBlk:' >/proc/$$/comm; echo $$ >{home}/pid; sleep 60; true", **NOBODY)

@@ -237,7 +237,8 @@ class Table:
         """Find the running wrapper shells of jobs, and return a map from execution directory to PID.
 
         Only directories that begin with `prefix` count. A shell's child has the same arguments between fork and exec,
-        so only processes that started their own Unix session are considered.
+        so only processes that started their own Unix session are considered. Any user can fake the arguments, so
+        another user's process counts only if its descriptors can be checked. Root in a container may lack that right.
         """
         start = os.fsencode(prefix)
         leaders = (stat.pid for stat in self._by_pid.values() if stat.session == stat.pid)
@@ -247,7 +248,11 @@ class Table:
             for argument in _directory_candidates(pid)
             if argument.startswith(start)
         )
-        return {directory: pid for directory, pid in named if is_trampoline(pid, directory)}
+        return {
+            directory: pid
+            for directory, pid in named
+            if (user_of(pid) == os.geteuid() or file_of(pid, 2)) and is_trampoline(pid, directory)
+        }
 
     def job(self, pid: int) -> int:
         """Return the PID of the job's command, given the PID of its wrapper shell. Returns 0 if the command is not

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.domain.model import Launch, Limits
+from meshcron.core.runner.specs import check_of
+from meshcron.domain.model import Job, Launch, Limits
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User, why_not
@@ -113,6 +114,11 @@ def test_no_field_of_another_users_job_reaches_a_process_of_root(shell: bool) ->
     for executor in ("shell", "http"):
         full = planner.plan(launch("id", run_as_user="bob", shell=shell, executor=executor, **fields), DIRECTORY, bob)
         assert (full.argv, full.env, full.is_for_sender) == (plain.argv, plain.env, False)
+
+
+def test_the_only_if_command_of_a_job_has_the_user_of_the_job() -> None:
+    job = Job(name="a", schedule="@daily", command="true", only_if="id", run_as_user="bob")
+    assert check_of(job, 1, 1).run_as_user == "bob"
 
 
 def test_any_other_user_must_be_listed() -> None:
