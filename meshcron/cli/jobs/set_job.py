@@ -13,6 +13,7 @@ from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean,
 from meshcron.cli.base.long_help import LongHelp
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
+from meshcron.cli.jobs import start_deadline
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.containers import NOT_ALL, resolved
 from meshcron.cli.jobs.imported_shell import command_changes
@@ -145,15 +146,25 @@ def set_(
         changes["container"] = resolved(client, changes["container"], _tags_after(get_job(client, name), changes))
     if not changes:
         raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
+    deadline = _following_deadline(client, name, changes)
     try:
-        response = client.call("PATCH", url_path("jobs", name), query=WITH_HINTS, body=changes)
+        response = client.call("PATCH", url_path("jobs", name), query=WITH_HINTS, body=changes | deadline)
     except ApiFailure as error:
         _explain_zone(client, name, changes, error)
         _explain_standalone(name, changes, error)
         raise with_nearest(client, name, with_options(error)) from None
     screen.result(response.value)
     print_saved(screen, "Updated", response.value, response.headers.get(HOLDS_FROM, ""))
+    start_deadline.print_chosen(screen, deadline)
     warn(client, screen, response.value, changes, ctx.meta.get(COMMAND, ()))
+
+
+def _following_deadline(client: Client, name: str, changes: Job) -> Job:
+    """The change of the start deadline that the other changes imply, if any."""
+    if "start_deadline" in changes or start_deadline.DECIDING_KEYS.isdisjoint(changes):
+        return {}
+    stored = get_job(client, name)
+    return start_deadline.of_edited_job(client, stored, stored | changes | {"tags": _tags_after(stored, changes)})
 
 
 def _tags_after(stored: Job, changes: Job) -> dict[str, str]:

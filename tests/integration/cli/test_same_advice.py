@@ -33,7 +33,10 @@ JOBS = {
     "no machine is named nas": ("--needs nas", {"needs": ["nas"]}),
     "will wait for container db": (f"{ON} --container db", HERE | {"container": "db"}),
     "a lock on $0 has no effect": ("", {"command": '#!/bin/sh\nflock -n "$0" true'}),
-    "retries need the leader": ("--standalone --retries 3", {"schedule": "@yearly", "standalone": True, "retries": 3}),
+    "retries need the leader": (
+        "--standalone --retries 3",
+        {"schedule": "0 0 1 1 *", "standalone": True, "retries": 3},
+    ),
     "cannot exclude machines": ("--tag role!=db", {"tags": {"role!": "db"}}),
     "seems to end with a year": ("", {"schedule": "0 9 * * ? *"}),
     "set -e ends": ("--warning-code 24", {"command": "set -e; rsync a b; prune", "warning_exit_codes": [24]}),
