@@ -118,6 +118,7 @@ class _Builder:
         ]
         others = [self._parameter(parameter) for parameter in operation.parameters if parameter.location != "response"]
         needs = f"{operation.role}, or a token for the job" if operation.job_tokens else operation.role
+        needs += "" if operation.user_tokens == "refused" else ", or a user token"
         described: Json = {
             "tags": [operation.section.value],
             "operationId": "_".join(re.findall(r"\w+", f"{method} {path.replace('/v1/', '')}".lower())),

@@ -40,6 +40,9 @@ ROLES = RANKS[1:]
 JOB_ROLE = "job"
 """What the API and the pages show as the role of a token that is limited to certain jobs."""
 
+USER_ROLE = "user"
+"""Likewise for a token that manages the jobs of one Unix user."""
+
 DEFAULT_START_DEADLINE_US = HOUR_US
 """How late a run may start, unless its job sets another deadline. Stored jobs omit this value, so it cannot change."""
 

@@ -19,6 +19,7 @@ def reference() -> str:
         for method, one in handler.OPERATIONS.items():
             role = "none" if one.role == "open" else f"`{one.role}`"
             role += " or `job`" if one.job_tokens else ""
+            role += "" if one.user_tokens == "refused" else " or `user`"
             rows[one.section].setdefault(f"{role} | {one.summary}", []).append(f"`{method} {path}`")
     lines = ["", "| route | role | description |", "|---|---|---|"]
     for section, found in rows.items():

@@ -10,15 +10,16 @@ from meshcron.core.catalog.state.sign_outs import TokenSignOuts
 from meshcron.core.members.newer_data import NewerDataRow
 from meshcron.core.members.successor import SuccessorRow
 from meshcron.domain.backups import LastBackup, last_backup
-from meshcron.domain.model import HOST_TAG, Job, Resource
+from meshcron.domain.model import HOST_TAG, Job, Resource, Token
 from meshcron.domain.standalone import Holder
 from meshcron.formats.continuity import Beginning, Continuity, Gap, Rival, StoredContinuity
 from meshcron.formats.entries import SignOut, TakenOver
 from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import Excused, Progress
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.rows import PendingRow
+from meshcron.formats.rows import PendingRow, TokenRow
 from meshcron.service.crontab_lines import LineMark
+from meshcron.store.shapes import SHAPES
 
 PENDING = {
     '["progress|3-0-60",3,"progress","3-0-60",0,"",0,7,""]': (
@@ -104,3 +105,9 @@ def test_the_mark_of_a_crontab_line_with_passwords_is_computed_as_it_is_stored()
     env = {"PGUSER": "app", "PGPASSWORD": "efgh"}
     job = Job(name="a", schedule="0 3 * * *", command="TOKEN=abcd dump", env=env, tags={HOST_TAG: "db1"})
     assert str(LineMark.of(job)) == "69abf2b62f12.873eb1c7b643@db1"
+
+
+def test_a_user_token_is_read_and_written_as_it_is_stored():
+    row = TokenRow(Token(id="ab", name="anna", role="local", sha256="cd", created_wall_us=5, user="anna"))
+    values = ("ab", "anna", "local", "cd user anna", 5, 0, "")
+    assert (SHAPES[TokenRow].rows([values]), SHAPES[TokenRow].values(row)) == ([row], values)

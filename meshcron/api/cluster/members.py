@@ -82,7 +82,7 @@ TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as
 class MembersHandler(Handler):
     NEEDS_HEALTH: ClassVar = False
 
-    @operation(Section.CLUSTER, "local", "List the members", *PAGE, short=short.member)
+    @operation(Section.CLUSTER, "local", "List the members", *PAGE, short=short.member, user_tokens="checked")
     def get(self) -> Listing[MemberJson]:
         return self.table([member_json(member) for member in self.context.service.cluster.member_views()])
 

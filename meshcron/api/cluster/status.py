@@ -82,7 +82,9 @@ class Health(TypedDict):
 class StatusHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.CLUSTER, "local", "Show the status of this agent", short=short.agent_warnings)
+    @operation(
+        Section.CLUSTER, "local", "Show the status of this agent", short=short.agent_warnings, user_tokens="checked"
+    )
     def get(self) -> StatusJson:
         return status_json(self.context.service.cluster.agent_view(), self.context.service.cluster.member_views())
 
@@ -136,7 +138,7 @@ class ReadyHandler(Handler):
 class OpenApiHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.CLUSTER, "local", "Show this OpenAPI document")
+    @operation(Section.CLUSTER, "local", "Show this OpenAPI document", user_tokens="checked")
     def get(self) -> dict[str, Any]:
         from meshcron.api.openapi import document  # noqa: PLC0415 - loaded on first use
 

@@ -9,7 +9,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.limits import ENDS, JOBS, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
-from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
+from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES, USER_ROLE
 from meshcron.domain.model import Token
 from meshcron.service.schema import forms
 from meshcron.service.schema.json_types import Duration, Name, Named, Time, about, one_of
@@ -17,12 +17,14 @@ from meshcron.text.times import instant_text
 
 LIMITS = (
     Limit(JOBS, 'send {"jobs": ["deploy"]} in the body, without a role', ("jobs",)),
+    Limit(("user", "run_as_user"), 'send {"user": "anna"} in the body, without a role', ("user",)),
     Limit(ENDS, 'send {"expires_in": "1d"} or {"expires_at": TIME} in the body', ("expires_in", "expires_at")),
 )
 
 
 class TokenJson(Named):
-    role: Annotated[str, one_of(*RANKS, JOB_ROLE)]
+    role: Annotated[str, one_of(*RANKS, JOB_ROLE, USER_ROLE)]
+    user: NotRequired[Annotated[str, about("With the role user: the Unix user whose jobs the token manages.")]]
     jobs: NotRequired[Annotated[list[str], about("With the role job: the token's jobs, except deleted ones.")]]
     created_at: Time
     expires_at: Time
@@ -34,7 +36,8 @@ class TokenJson(Named):
 
 class TokenInput(TypedDict):
     name: Name
-    role: NotRequired[Annotated[str, one_of(*ROLES, JOB_ROLE)]]
+    role: NotRequired[Annotated[str, one_of(*ROLES, JOB_ROLE, USER_ROLE)]]
+    user: NotRequired[Annotated[str, about("Instead of a role: the Unix user whose jobs the token manages.")]]
     jobs: NotRequired[Annotated[list[Name], about("Instead of a role: the only jobs that the token can run and read.")]]
     expires_at: NotRequired[Time]
     expires_in: NotRequired[Duration]
@@ -84,6 +87,8 @@ def token_json(token: Token, secret: str = "", jobs: Sequence[str] = ()) -> Toke
     }
     if token.jobs:
         result["role"], result["jobs"] = JOB_ROLE, list(jobs)
+    if token.user:
+        result["role"], result["user"] = USER_ROLE, token.user
     if token.parent:
         result["device"] = True
     if secret:

@@ -35,6 +35,7 @@ class ExplainHandler(Handler):
         Parameter("timezone", str),
         Parameter("name", Annotated[str, about("The job's name, for schedules that depend on it.")]),
         Parameter("count", Annotated[int, Meta(ge=1, le=TICKS_MAX)]),
+        user_tokens="checked",
     )
     def get(self) -> Explanation:
         query = self.query

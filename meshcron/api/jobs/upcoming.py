@@ -80,6 +80,7 @@ class NextTicksHandler(Handler):
         "viewer",
         "List the upcoming runs of a job",
         Parameter("count", Annotated[int, Meta(ge=1, le=TICKS_MAX)]),
+        user_tokens="own_job",
     )
     def get(self, name: str) -> Listing[TickJson]:
         """Lists the next ticks that no blackout, calendar or pause excludes."""

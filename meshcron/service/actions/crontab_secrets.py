@@ -85,3 +85,10 @@ def exposure_remarks(line: Line, stored: Job) -> Iterator[str]:
     if variables := ", ".join(dict(visible_passwords(stored))):
         steps = "use --give-back, delete the job," if line.kind == "taken" else "delete the job"
         yield f"every viewer can read {variables} in the stored job. To make it a secret, {steps} and import again"
+
+
+def variable_remarks(job: Job) -> Iterator[str]:
+    """For the job of a user token, which cannot have secrets."""
+    for variable in dict(visible_passwords(job)):
+        remedy = "To hide it, let the command read it from a file of yours"
+        yield f"{variable} stays a variable, which you and everyone with a role can read, also a viewer. {remedy}"

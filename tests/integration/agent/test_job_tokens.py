@@ -24,7 +24,7 @@ def test_a_job_token_stays_limited_to_its_job_after_a_restart_and_a_restore(agen
     agent.add("deploy", "echo deployed")
     agent.add("other")
     data_dir = ("--data-dir", agent.directory)
-    assert "not both" in cli("token", "add", "hook", "--job", "deploy", "--role", "admin", *data_dir, code=2)
+    assert "only one of" in cli("token", "add", "hook", "--job", "deploy", "--role", "admin", *data_dir, code=2)
     secret = cli("token", "add", "hook", "--job", "deploy", *data_dir).split()[0]
     assert "job: deploy" in cli("token", "list", *data_dir)
     assert agent.call("GET", "/v1/audit")[0]["detail"] == "jobs deploy"

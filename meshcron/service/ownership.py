@@ -1,0 +1,155 @@
+"""Decides which jobs belong to a user token, and what such a token may store (docs/access.md).
+
+A job belongs to a Unix user if it runs as that user, and that user's token could have written it. No owner is stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from functools import cached_property
+
+from msgspec.structs import replace
+
+from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB
+from meshcron.domain.model import HOST_TAG, Job, without_counts
+from meshcron.errors import InvalidRequest, UnknownJob
+from meshcron.formats.run_as import listed_users
+from meshcron.service.caller import only_own_jobs
+from meshcron.service.job_metadata import is_file_source, is_managed, source_of
+from meshcron.service.service import Service
+
+JOBS_MAX = 100
+"""The most jobs of one user, because all users share the limits of the cluster."""
+
+ALLOWED = frozenset(
+    """
+    name displayname description owner metadata disabled paused_until paused_by ephemeral owner_email notify
+    schedule schedule_seed timezone crontab_days weeks jitter blackout skip starts_at_wall_us expires_at_wall_us
+    catch_up start_deadline_us overdue_after_us concurrency on_lost standalone tags parent_jobs when otherwise
+    retries retry_delay_us retry_backoff pause_after timeout_us success_exit_codes warning_exit_codes
+    run_as_user command shell payload env parameters cwd umask nice limits only_if executor executor_config
+    """.split()
+)
+"""The attributes of Job that affect only that job, or apply after the switch of user. Every other one, and so every
+new one, must have its default."""
+
+_REFUSED = tuple(name for name in Job.__struct_fields__ if name not in ALLOWED)
+_KEYS = {field.attribute: field.key for field in ALL_FIELDS.values()}
+
+
+class Ownership:
+    """The jobs of users, as one request sees them. `account` is the caller's Unix user, or "" if it has a role."""
+
+    def __init__(self, service: Service, account: str) -> None:
+        self._service = service
+        self.account = account
+
+    def owner(self, job: Job) -> str:
+        """The user whom a job belongs to; "" = none. Without a token, a user has no jobs."""
+        user = job.run_as_user
+        if not user or user not in self._users or _refused_key(job, user):
+            return ""
+        if is_managed(job) and not source_of(job).startswith(_source_prefix(user)):  # an admin's file defines it
+            return ""
+        if self._agent_user(_machine(job)) == user:  # whoever controls such a job can read the cluster key
+            return ""
+        parents = self._service.jobs(job.parent_jobs)
+        return "" if any(_refused_key(parent.job, user) for parent in parents) else user
+
+    def other_owner(self, job: Job) -> str:
+        """The owner of a visible job, unless that is the caller. An admin's files and imports leave it alone."""
+        return "" if self.account else self.owner(job)
+
+    def is_visible(self, job: Job) -> bool:
+        """Whether the caller may know of a job, and act on it."""
+        return not self.account or self.owner(job) == self.account
+
+    def uids(self) -> list[int]:
+        """The jobs that are visible."""
+        return [attrs.uid for attrs in self._service.all_job_attributes() if self.is_visible(attrs.job)]
+
+    def check_visible(self, name: str) -> None:
+        """Raises UnknownJob, as for a job that does not exist."""
+        if not (view := self._service.find_job(name)) or not self.is_visible(view.job):
+            raise UnknownJob(name)
+
+    def check_name(self, name: object) -> None:
+        """Raises InvalidRequest if storing a job of this name would replace one that is not visible."""
+        if self.account and (stored := self._service.find_job(name)) and not self.is_visible(stored.job):
+            raise self._refusal("name", "is taken by a job that is not yours", "choose another name")
+
+    def source(self, label: str) -> str:
+        """The source under which the caller's files are stored. Each user has labels of their own."""
+        return _source_prefix(self.account) + label if self.account and is_file_source(label) else label
+
+    def is_in_source(self, job: Job, source: str) -> bool:
+        """Whether a job has this source, and the caller's files may delete it."""
+        return source_of(job) == source and self.owner(job) == self.account
+
+    def checked(self, job: Job, *, unsaved: Container[object] = (), added: int = 0) -> Job:
+        """A job as the caller may store it. Its user is the default, and so is that user's only machine.
+
+        The same request stores the jobs in `unsaved`, and has already planned `added` new ones. Raises InvalidRequest.
+        """
+        if not self.account:
+            return job
+        self.check_name(job.name)
+        stored = self._service.find_job(job.name)
+        if stored is None and self._count + added >= JOBS_MAX:
+            raise self._refusal("name", f"would exceed the limit of {JOBS_MAX} jobs for each user", "delete a job")
+        machines = self._machines()
+        default_tags = stored.job.tags if stored else {HOST_TAG: machines[0]} if len(machines) == 1 else None
+        job = replace(job, run_as_user=job.run_as_user or self.account, tags=job.tags or default_tags)
+        has_moved = stored is None or job.tags != stored.job.tags
+        if has_moved and job.tags not in [{HOST_TAG: machine} for machine in machines]:
+            remedy = f"use --on {' or --on '.join(machines)}" if machines else "ask an admin to add it"
+            raise self._refusal("tags", f"must name one machine with {self.account} in its setting run_as", remedy)
+        if key := _refused_key(job, self.account):
+            raise self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
+        for name in job.parent_jobs:
+            parent = self._service.find_job(name)
+            if not (self.is_visible(parent.job) if parent else name in unsaved):
+                raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
+        return job
+
+    def _refusal(self, field: str, why: str, remedy: str) -> InvalidRequest:
+        return InvalidRequest(field, why, f"{remedy}; {only_own_jobs(self.account)}")
+
+    def _machines(self) -> list[str]:
+        """The machines on which the caller may add jobs."""
+        listing = (name for name, facts in self._facts.items() if self.account in listed_users(facts))
+        return sorted(name for name in listing if self._agent_user(name) != self.account)
+
+    def _agent_user(self, machine: str) -> str:
+        return self._facts.get(machine, {}).get("meshcron.user", "")
+
+    @cached_property
+    def _count(self) -> int:
+        return len(self.uids())
+
+    @cached_property
+    def _users(self) -> set[str]:
+        return {token.user for token in self._service.catalog.tokens() if token.user}
+
+    @cached_property
+    def _facts(self) -> dict[str, dict[str, str]]:
+        return {member.name: dict(member.facts) for member in self._service.cluster.member_views()}
+
+
+def _refused_key(job: Job, user: str) -> str:
+    """The first field that a token for `user` cannot have written; "" if there is none."""
+    refused = {
+        "run_as_user": job.run_as_user != user,
+        "executor": job.is_monitor,
+        "tags": set(job.tags or ()) != {HOST_TAG},
+        "notify.to": bool(job.notify and job.notify.to),  # a receiver may be the ping URL of another job
+    } | {_KEYS.get(name, name): getattr(job, name) != getattr(BLANK_JOB, name) for name in _REFUSED}
+    return next((key for key, is_refused in refused.items() if is_refused), "")
+
+
+def _machine(job: Job) -> str:
+    return without_counts(job.tags)[HOST_TAG]
+
+
+def _source_prefix(user: str) -> str:
+    return f"user {user}: "
