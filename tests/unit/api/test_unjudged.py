@@ -105,7 +105,8 @@ def test_an_agent_without_the_log_asks_the_leader_to_check_the_token_of_a_status
     """An agent that does not store the log cannot check tokens itself. It returns its status if the leader accepts the
     token, and 401 otherwise."""
     assert Client(port, SECRETS["local"])("GET", path).status == 200
-    assert leader.asked == [("node-2", "GET", "/v1/leader")]
+    verified_with = "/v1/members" if path == "/v1/" else "/v1/leader"  # only the first admits user tokens
+    assert leader.asked == [("node-2", "GET", verified_with)]
     assert Client(port, "wrong")("GET", path).status == 401
     assert Client(port)("GET", path).status == 401
 
