@@ -23,7 +23,7 @@ class LineMark(NamedTuple):
     """
 
     line: str
-    """The digest of the schedule, command, input and user."""
+    """The digest of the schedule, command, input and user. That of the user alone follows, if the job names one."""
     variables: str
     """The digest of the variables."""
     machine: str
@@ -32,6 +32,7 @@ class LineMark(NamedTuple):
     def of(cls, job: Job) -> LineMark:
         """The mark of the line that becomes exactly this job."""
         line = _digest([job.schedule, command_without_passwords(job), job.payload, job.run_as_user])
+        line += _user_suffix(job.run_as_user)
         plain, passwords = secret_variables.split(job.env or {})
         return cls(line, _digest(plain | dict.fromkeys(passwords)), (job.tags or {}).get(HOST_TAG, ""))
 
@@ -41,6 +42,10 @@ class LineMark(NamedTuple):
         digests, _, machine = text.partition("@")
         line, _, variables = digests.partition(".")
         return cls(line, variables, machine)
+
+    def is_of(self, user: str) -> bool:
+        """Whether only a line of this user can have the mark."""
+        return self.line.endswith(_user_suffix(user))
 
     def __str__(self) -> str:
         return f"{self.line}.{self.variables}@{self.machine}"
@@ -60,6 +65,10 @@ def command_without_passwords(job: Job) -> str:
     if (hidden := secret_variables.replace_assigned(text, lambda *_: secret_variables.HIDDEN)) == text:
         return job.command
     return hidden if job.shell else in_shell((job.env or {})["SHELL"], hidden)
+
+
+def _user_suffix(user: str) -> str:
+    return f"-{_digest(user)}" if user else ""
 
 
 def _digest(value: object) -> str:

@@ -13,9 +13,12 @@ from msgspec.structs import replace
 from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB
 from meshcron.domain.model import HOST_TAG, Job, without_counts
 from meshcron.errors import InvalidRequest, UnknownJob
+from meshcron.formats.api_constants import CRONTAB_LINE
 from meshcron.formats.run_as import listed_users
 from meshcron.service.caller import only_own_jobs
-from meshcron.service.job_metadata import is_file_source, is_managed, source_of
+from meshcron.service.crontab_lines import LineMark
+from meshcron.service.job_metadata import is_file_source, is_managed, line_of, source_of
+from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
 
 JOBS_MAX = 100
@@ -57,7 +60,7 @@ class Ownership:
         return "" if any(_refused_key(parent.job, user) for parent in parents) else user
 
     def other_owner(self, job: Job) -> str:
-        """The owner of a visible job, unless that is the caller. An admin's files and imports leave it alone."""
+        """The owner of a visible job, unless that is the caller. An admin's files leave it alone."""
         return "" if self.account else self.owner(job)
 
     def is_visible(self, job: Job) -> bool:
@@ -77,6 +80,11 @@ class Ownership:
         """Raises InvalidRequest if storing a job of this name would replace one that is not visible."""
         if self.account and (stored := self._service.find_job(name)) and not self.is_visible(stored.job):
             raise self._refusal("name", "is taken by a job that is not yours", "choose another name")
+
+    def check_body(self, body: JsonObject) -> None:
+        """Raises InvalidRequest for what must not even be validated: that tries the pattern, which can take hours."""
+        if self.account and body.get("fail_on_output"):
+            raise self._not_allowed("fail_on_output")
 
     def source(self, label: str) -> str:
         """The source under which the caller's files are stored. Each user has labels of their own."""
@@ -105,12 +113,20 @@ class Ownership:
             remedy = f"use --on {' or --on '.join(machines)}" if machines else "ask an admin to add it"
             raise self._refusal("tags", f"must name one machine with {self.account} in its setting run_as", remedy)
         if key := _refused_key(job, self.account):
-            raise self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
+            raise self._not_allowed(key)
+        if (mark := line_of(job)) not in {"", stored and line_of(stored.job)} and not LineMark.parse(mark).is_of(
+            self.account
+        ):
+            # An import would replace that line with this job.
+            raise self._refusal(f"metadata.{CRONTAB_LINE}", "marks the crontab line of another user", "leave it out")
         for name in job.parent_jobs:
             parent = self._service.find_job(name)
             if not (self.is_visible(parent.job) if parent else name in unsaved):
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
         return job
+
+    def _not_allowed(self, key: str) -> InvalidRequest:
+        return self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
 
     def _refusal(self, field: str, why: str, remedy: str) -> InvalidRequest:
         return InvalidRequest(field, why, f"{remedy}; {only_own_jobs(self.account)}")

@@ -79,7 +79,8 @@ _CRONITOR_STATE = re.compile(r"(?P<monitor>/(?:(?:p|ping)/[^/]+/)?[^/]+)/(?P<sta
 
 _GOOD_NEWS = frozenset({"success", "recovery", "machine_up"})
 
-MAIL_ADDRESS = re.compile(r"[^\s@,;<>]+@[^\s@,;<>]+")
+MAIL_ADDRESS = re.compile(r"""(?!["\\]*(?:[|/]|(?i::include:)))[^\s@,;<>]+@[^\s@,;<>]+""")
+"""It excludes the addresses that a mail server could deliver to a program or a file."""
 
 
 class Recipient(Struct, frozen=True):

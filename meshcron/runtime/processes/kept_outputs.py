@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from asyncio import AbstractEventLoop
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -15,6 +17,9 @@ from meshcron.runtime.processes.record import Process
 
 DROPS_PER_ITERATION = 50
 """Maximum number of outputs deleted in one event loop iteration. Each takes about 50 us."""
+
+WRITTEN_PER_USER_MAX = 100
+"""How many finished executions of another user may keep their output open. Each costs a copier and a descriptor."""
 
 
 class _Left(Struct, frozen=True):
@@ -71,6 +76,9 @@ class KeptOutputs:
         writers = process.still_written()
         size = min(process.output.total_bytes, self._bytes_max)
         if writers:
+            if process.copier and self._has_too_many_written(process.uid):
+                with suppress(ProcessLookupError):
+                    os.kill(process.copier.pid, signal.SIGKILL)
             self._left[process.execution_id] = _Left(empty=False, reusable=False, bytes=size)
             self._written[process.execution_id] = process
             if inherited := self._inherited.pop(process.execution_id, None):
@@ -81,6 +89,10 @@ class KeptOutputs:
             return
         self._left[process.execution_id] = _Left(size == 0, size == 0 and process.output.is_reusable(), size)
         process.output.close()
+
+    def _has_too_many_written(self, uid: int) -> bool:
+        count = sum(process.uid == uid for process in self._written.values())
+        return uid != os.geteuid() and count >= WRITTEN_PER_USER_MAX
 
     def look(self) -> tuple[bool, bool]:
         """Enforce the size limit on outputs that are still being written.

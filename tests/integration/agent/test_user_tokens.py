@@ -6,10 +6,12 @@ import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import psutil
 import pytest
 from click.testing import CliRunner
 
 from meshcron.cli.root import root
+from meshcron.runtime.processes.kept_outputs import WRITTEN_PER_USER_MAX
 from meshcron.service.ownership import JOBS_MAX
 from tests.integration.agent.commands import cli
 from tests.integration.agent.http_site import site
@@ -105,3 +107,26 @@ def test_a_user_whose_jobs_all_hang_delays_nobody_else(agent):
     for name in reversed(hanging.jobs()):
         hanging.call("POST", f"/v1/jobs/{name}/kill")
     wait_for(lambda: not agent.call("GET", "/v1/busy"), "the end of all runs")
+
+
+def test_a_repeated_request_shows_nothing_of_a_later_job_with_the_same_name(agent):
+    client, key = Client(agent.client.port, User(agent, "nobody").secret), {"Idempotency-Key": "once"}
+    job = {"name": "reused", "schedule": "@manually", "command": "true"}
+    assert [client("POST", "/v1/jobs", job, key).status, client("DELETE", "/v1/jobs/reused").status] == [201, 200]
+    agent.add("reused", schedule="@yearly")
+    assert client("POST", "/v1/jobs", job | {"name": "other"}, key).error["field"] == "name"
+
+
+def test_the_daemons_of_a_user_hold_a_limited_number_of_outputs(agent):
+    user, count = User(agent, "nobody"), WRITTEN_PER_USER_MAX + 10
+    user("add", "daemons", "@manually", "--", "sleep 600 &")
+    for _ in range(count):
+        user.call("POST", "/v1/jobs/daemons/run")
+    try:
+        wait_for(lambda: user.call("GET", "/v1/jobs/daemons").json["success_count"] == count, "all runs")
+        written = agent.directory / "executions" / "written"
+        wait_for(lambda: len(list(written.iterdir())) == WRITTEN_PER_USER_MAX, "the end of the other copiers")
+    finally:
+        for child in psutil.Process(agent.process.pid).children():
+            if child.name() == "sleep":
+                child.kill()

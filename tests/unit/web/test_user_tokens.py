@@ -329,12 +329,33 @@ def test_a_user_imports_no_other_crontab(anna, user):
     assert refusal(anna("POST", "/v1/import", {"crontab": "@daily root true\n", "user": user})) == (403, "")
 
 
-def test_the_job_of_a_user_cannot_stand_in_for_a_line_of_root(anna, admin):
-    """Otherwise --take-over would comment out root's line, and enable a job that does something else."""
-    [planned] = admin("POST", "/v1/import?dry_run=true", {"crontab": "@daily backup\n", "user": "root"}).json["lines"]
-    assert anna("POST", "/v1/jobs", job(metadata=planned["job"]["metadata"])).status == 201
-    [line] = imported(admin, "@daily backup\n", user="root")
-    assert (line["kind"], line["job"]["name"]) == ("job", "backup-agent1")
+@pytest.mark.parametrize("user", ["root", "ben"])
+def test_the_job_of_a_user_cannot_have_the_mark_of_the_line_of_another(anna, admin, user):
+    """Otherwise --take-over would comment out that line, and enable a job that does something else."""
+    [planned] = admin("POST", "/v1/import?dry_run=true", {"crontab": "@daily backup\n", "user": user}).json["lines"]
+    marked = {"metadata": planned["job"]["metadata"]}
+    assert refusal(anna("POST", "/v1/jobs", job(**marked))) == (400, "metadata.meshcron.line")
+    assert refusal(anna("PATCH", "/v1/jobs/mine", marked)) == (400, "metadata.meshcron.line")
+
+
+def test_a_user_can_edit_export_and_apply_an_imported_job(anna):
+    imported(anna, "@daily backup\n", user="anna")
+    assert anna("PATCH", "/v1/jobs/backup-agent1", {"command": "other"}).status == 200
+    [exported] = anna("GET", "/v1/export?name=backup-agent1").json
+    assert applied(anna, exported | {"name": "renamed"})[0]["action"] == "create"
+
+
+def test_a_refused_pattern_is_never_tried(anna):
+    """A search with this one would not end."""
+    body = job("mine", fail_on_output="(|)" * 100 + "(?!)")
+    for method, path in (("POST", "/v1/jobs"), ("PUT", "/v1/jobs/mine"), ("PATCH", "/v1/jobs/mine")):
+        assert refusal(anna(method, path, body)) == (400, "fail_on_output")
+    assert refusal(anna("POST", "/v1/apply", {"jobs": [body]})) == (400, "jobs.0.fail_on_output")
+
+
+@pytest.mark.parametrize("address", ["|/bin/true@localhost", "/tmp/x@localhost", '"|true"@localhost'])
+def test_the_mail_of_a_job_goes_to_no_program_or_file(anna, address):
+    assert anna("POST", "/v1/jobs", job(owner_email=address)).error["field"] == "owner_email"
 
 
 def test_a_user_token_cannot_sign_in(port, visit):
