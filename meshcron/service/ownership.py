@@ -1,6 +1,6 @@
 """Decides which jobs belong to a user token, and what such a token may store (docs/access.md).
 
-A job belongs to a Unix user if it runs as that user, and that user's token could have written it. No owner is stored.
+A job belongs to a Unix user if it runs as that user, and that user's token could have written it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from meshcron.formats.api_constants import CRONTAB_LINE
 from meshcron.formats.run_as import listed_users
 from meshcron.service.caller import only_own_jobs
 from meshcron.service.crontab_lines import LineMark
-from meshcron.service.job_metadata import is_file_source, is_managed, line_of, source_of
+from meshcron.service.job_metadata import is_from_user, is_managed, line_of, source_of, with_source
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
 
@@ -48,11 +48,11 @@ class Ownership:
         self.account = account
 
     def owner(self, job: Job) -> str:
-        """The user whom a job belongs to; "" = none. Without a token, a user has no jobs."""
+        """The user whom a job belongs to; "" = none. An admin's job counts only while that user has a token."""
         user = job.run_as_user
-        if not user or user not in self._users or _refused_key(job, user):
+        if not user or _refused_key(job, user):
             return ""
-        if is_managed(job) and not source_of(job).startswith(_source_prefix(user)):  # an admin's file defines it
+        if not is_from_user(job) and (is_managed(job) or user not in self._users):
             return ""
         if self._agent_user(_machine(job)) == user:  # whoever controls such a job can read the cluster key
             return ""
@@ -60,8 +60,8 @@ class Ownership:
         return "" if any(_refused_key(parent.job, user) for parent in parents) else user
 
     def other_owner(self, job: Job) -> str:
-        """The owner of a visible job, unless that is the caller. An admin's files leave it alone."""
-        return "" if self.account else self.owner(job)
+        """The user who owns a job or has written it, unless that is the caller. An admin's files leave it alone."""
+        return "" if self.account else job.run_as_user if is_from_user(job) else self.owner(job)
 
     def is_visible(self, job: Job) -> bool:
         """Whether the caller may know of a job, and act on it."""
@@ -86,13 +86,9 @@ class Ownership:
         if self.account and body.get("fail_on_output"):
             raise self._not_allowed("fail_on_output")
 
-    def source(self, label: str) -> str:
-        """The source under which the caller's files are stored. Each user has labels of their own."""
-        return _source_prefix(self.account) + label if self.account and is_file_source(label) else label
-
     def is_in_source(self, job: Job, source: str) -> bool:
         """Whether a job has this source, and the caller's files may delete it."""
-        return source_of(job) == source and self.owner(job) == self.account
+        return source_of(job) == source and self.is_visible(job) and not self.other_owner(job)
 
     def checked(self, job: Job, *, unsaved: Container[object] = (), added: int = 0) -> Job:
         """A job as the caller may store it. Its user is the default, and so is that user's only machine.
@@ -110,7 +106,11 @@ class Ownership:
         job = replace(job, run_as_user=job.run_as_user or self.account, tags=job.tags or default_tags)
         has_moved = stored is None or job.tags != stored.job.tags
         if has_moved and job.tags not in [{HOST_TAG: machine} for machine in machines]:
-            remedy = f"use --on {' or --on '.join(machines)}" if machines else "ask an admin to add it"
+            remedy = (
+                f"use --on NAME, or the tag {HOST_TAG}=NAME, with {' or '.join(machines)}"
+                if machines
+                else "ask an admin to add it"
+            )
             raise self._refusal("tags", f"must name one machine with {self.account} in its setting run_as", remedy)
         if key := _refused_key(job, self.account):
             raise self._not_allowed(key)
@@ -123,7 +123,7 @@ class Ownership:
             parent = self._service.find_job(name)
             if not (self.is_visible(parent.job) if parent else name in unsaved):
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
-        return job
+        return with_source(job, source_of(job), self.account)
 
     def _not_allowed(self, key: str) -> InvalidRequest:
         return self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
@@ -165,7 +165,3 @@ def _refused_key(job: Job, user: str) -> str:
 
 def _machine(job: Job) -> str:
     return without_counts(job.tags)[HOST_TAG]
-
-
-def _source_prefix(user: str) -> str:
-    return f"user {user}: "

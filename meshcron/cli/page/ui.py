@@ -87,8 +87,8 @@ def _link(client: Client) -> Any:
     except ApiFailure as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
-        message = "this machine only runs jobs, so its token cannot sign in to the web UI"
-        remedy = 'run "meshcron ui" on another machine, or pass a token with --token-file or MESHCRON_TOKEN'
+        message = "the token of a worker, of certain jobs or of a Unix user cannot sign in to the web UI"
+        remedy = 'run "meshcron ui" as root on a voter, or pass a token with a role in --token-file or MESHCRON_TOKEN'
         raise Failure(f"{message}; {remedy}", NOT_ALLOWED) from None
 
 

@@ -78,6 +78,7 @@ def test_each_user_imports_runs_and_sees_only_their_own_jobs(agent, site, tmp_pa
     for command in ("show", "run", "output", "pause", "disable", "kill", "rm"):
         nobody(command, "daemon-one", code=3)
     assert "can only manage the jobs of the user nobody" in nobody("exec --all -- id", code=5)
+    assert "of a Unix user cannot sign in" in nobody("ui --no-open", code=5)
 
     variables = environment(MESHCRON_URL=agent.url, MESHCRON_TOKEN=nobody.secret)
     for script, *args in (("job-add", "scripted", "@yearly", "true"), ("job-run", "--wait", "scripted")):

@@ -225,7 +225,8 @@ def test_a_new_job_gets_the_user_and_the_only_machine(anna, cluster):
     assert (stored["run_as_user"], stored["tags"]) == ("anna", HERE)
     cluster.more_facts["agent2"] = cluster.more_facts["agent1"]
     response = anna("POST", "/v1/jobs", job("second"))
-    assert (refusal(response), response.error["hint"]) == ((400, "tags"), f"use --on agent1 or --on agent2; {SCOPE}")
+    remedy = "use --on NAME, or the tag meshcron.host=NAME, with agent1 or agent2"
+    assert (refusal(response), response.error["hint"]) == ((400, "tags"), f"{remedy}; {SCOPE}")
 
 
 def test_no_job_on_an_agent_of_the_same_user_belongs_to_a_token(anna, cluster):
@@ -309,9 +310,23 @@ def test_a_user_cannot_forge_the_source_of_a_job(anna, admin):
     assert (names(anna), names(admin, "/v1/export?source=files")) == (["mine", "new"], [])
 
 
-def test_without_a_token_the_jobs_of_a_user_are_those_of_the_admins(admin, cluster):
-    del cluster.token_rows["id-anna"]
-    assert applied(admin, job("mine", **ANNAS))[0]["adopted"]
+def test_while_a_token_is_replaced_the_files_of_an_admin_adopt_only_what_the_user_never_wrote(anna, admin, cluster):
+    anna("POST", "/v1/jobs", job("added"))
+    imported(anna, "@daily cleanup\n", user="anna")
+    own, token = names(anna), cluster.token_rows.pop("id-anna")
+    exported = [body for body in admin("GET", "/v1/export").json if body["name"] in own]
+    assert [change["name"] for change in applied(admin, *exported) if change.get("adopted")] == ["mine"]
+    cluster.token_rows[token.id] = token
+    assert names(anna) == ["added", "cleanup-agent1"]
+
+
+@pytest.mark.parametrize("change", [{"lock": "db"}, {"run_as_user": ""}])
+def test_a_job_that_an_admin_takes_from_the_file_of_a_user_is_pruned_by_nobody(anna, admin, change):
+    applied(anna, job())
+    assert admin("PATCH", "/v1/jobs/new", change).status == 200
+    for client in (anna, admin):
+        applied(client, prune=["new"])
+    assert ("new" in names(admin), "new" in names(anna)) == (True, False)
 
 
 def test_an_import_keeps_a_password_as_a_variable_and_says_who_can_read_it(anna, admin):

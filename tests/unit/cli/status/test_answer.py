@@ -46,7 +46,10 @@ def summary_lines(result):
                 "  and 3 more. Try: meshcron ls",
             ],
         ),
-        (refused(403, "forbidden", "no"), ["The status of the jobs is unknown, because this token may not see jobs."]),
+        (
+            refused(403, "forbidden", "no"),
+            ["The status of the jobs is unknown, because this token may not see all jobs."],
+        ),
         (refused(503, "no_leader", "no leader"), ["The status of the jobs is unknown: no leader."]),
     ],
 )
