@@ -1,4 +1,4 @@
-"""API clients that use any agent, repeat a write as docs/api.md advises, and record each request with its outcome."""
+"""API clients that use any agent, repeat a write as api.md advises, and record each request with its outcome."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guarantees of docs/api.md for writes and reads, each as the part of a job's history that must be linearizable."""
+"""The guarantees of api.md for writes and reads, each as the part of a job's history that must be linearizable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generates the table of routes in docs/api.md from the handlers."""
+"""Generates the table of routes in docs/reference/api-routes.md from the handlers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from meshcron.api import routes as api
 from meshcron.api.base.operation import Section
 from meshcron.web import routes as web
 
-PAGE = Path(__file__).parents[2] / "docs" / "api.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api-routes.md"
 MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 

@@ -1,4 +1,4 @@
-"""Generates the tables of commands in docs/cli.md."""
+"""Generates the tables of commands in docs/reference/cli.md."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from meshcron.cli.jobs.job_options import settings
 from meshcron.cli.root import SECTIONS, root
 from meshcron.config import KEYS
 
-PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "cli.md"
 START = "<!-- Generated: scripts/manual -->\n"
 END = "<!-- End of the generated part -->\n"
 

@@ -1,4 +1,4 @@
-"""Generates the table of keys in docs/configuration.md.
+"""Generates the table of keys in docs/reference/configuration.md.
 
 Names and defaults come from config.py. The descriptions are the comments in conf/meshcron.toml.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 from meshcron.config import FILE_KEYS
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "configuration.md"
+PAGE = ROOT / "docs" / "reference" / "configuration.md"
 MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 

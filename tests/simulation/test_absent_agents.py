@@ -267,6 +267,6 @@ def test_ticks_that_are_due_together_are_spread_over_idle_agents() -> None:
     ran = Counter(run.agent for run in led(world).disk.executions.values())
     assert ran.total() == 300
     # To find the least busy agent, the leader must count the runs that it has just assigned, not the load in the last
-    # heartbeat (api.md, Jobs, tags).
+    # heartbeat.
     assert all(ran[host.name] >= 90 for host in world.hosts), f"one agent has most to do: {ran}"
     at_end(world)

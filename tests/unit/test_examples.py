@@ -11,7 +11,7 @@ import pytest
 from meshcron.cli.jobs.typed_schedule import needs_zone
 
 ROOT = Path(__file__).parents[2]
-FILES = [ROOT / "README.md", *(ROOT / "docs").glob("*.md"), *filter(Path.is_file, (ROOT / "conf").rglob("*"))]
+FILES = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *filter(Path.is_file, (ROOT / "conf").rglob("*"))]
 
 JOB_FILE = re.compile(r"^ *```(?:yaml|toml|json)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 SCHEDULE_KEY = re.compile(r"""\bschedule"? ?[:=] ("[^"]*"|'[^']*'|[^\n#]*)""")
@@ -44,7 +44,7 @@ def test_examples_with_a_time_of_day_have_a_time_zone() -> None:
 def test_no_page_or_message_writes_or_reads_the_users_netrc() -> None:
     """Its entries have no port, so other programs would send a token there to every service on that host."""
     sources = (file for pattern in ("*.py", "*.html") for file in (ROOT / "meshcron").rglob(pattern))
-    files = [*FILES, *(ROOT / "docs/reference").glob("*.md"), *(ROOT / "scripts").iterdir(), *sources]
+    files = [*FILES, *(ROOT / "scripts").iterdir(), *sources]
     use = re.compile(r"> ?\S*/\.netrc|(?:curl|call)(?: -\w+)* -[a-zA-Z]*n[a-zA-Z]*\b|--netrc(?!-file)")
     assert [f"{file.name}: {line}" for file in files for line in use.findall(file.read_text(encoding="utf-8"))] == []
 

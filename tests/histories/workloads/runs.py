@@ -98,7 +98,7 @@ def was_killed_at_its_start(
     """Whether a run is recorded as `lost` on an agent that was killed while it started that run.
 
     An agent stores its decision before it spawns the process. After a crash in between, it looks for the process,
-    but never starts it again (P1 and P4 in docs/how-it-works.md).
+    but never starts it again (P1 and P4 in docs/reference/how-it-works.md).
     """
     earliest_ns = min(request.call_ns for request in requests)
     latest_ns = max(request.return_ns for request in requests) + START_NS

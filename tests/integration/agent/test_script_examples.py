@@ -1,4 +1,4 @@
-"""The shell examples of docs/scripts.md and docs/api.md, with a real agent and the scripts of the wheel."""
+"""The shell examples of docs/scripts.md and docs/reference/api-runs.md, with a real agent and the scripts of the wheel."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def test_the_curl_pipeline_starts_a_new_run_each_time_and_exits_with_its_code(ag
     version = subprocess.check_output(["curl", "--version"], text=True).split()[1]
     if [int(part) for part in version.split(".")[:2]] < [7, 84]:
         pytest.skip("needs curl 7.84")
-    script = re.search(r"(?s)# Wait for the result of a run.*?```bash\n(.*?)```", (ROOT / "docs/api.md").read_text())[1]
+    script = re.search(
+        r"(?s)# Wait for the result of a run.*?```bash\n(.*?)```", (ROOT / "docs/reference/api-runs.md").read_text()
+    )[1]
     (tmp_path / ".meshcron-netrc").write_text(f"default login test password {agent.token}\n")
     for code in (0, 3):
         agent.call("POST", "/v1/jobs", {"name": "deploy", "schedule": "@manually", "command": f"exit {code}"})

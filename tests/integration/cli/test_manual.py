@@ -15,7 +15,7 @@ from meshcron.runtime.containers.engine import ENGINES
 from tests.fake_engine import fake_engine
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron
 
-PAGES = ["README.md", *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")))]
+PAGES = ["README.md", *(str(page.relative_to(ROOT)) for page in sorted((ROOT / "docs").rglob("*.md")))]
 
 NEED_A_CLUSTER = {"README.md", "docs/home.md", "docs/lab.md"}
 """mesh/test_cluster_scripts.py, systemd/test_home.py and netns/test_lab.py run the commands of these pages."""

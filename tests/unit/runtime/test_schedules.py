@@ -38,7 +38,7 @@ def test_a_schedule_that_never_fires_is_refused(schedule: str) -> None:
 
 def test_a_one_time_schedule_in_the_past_is_accepted_within_the_start_deadline() -> None:
     """A job's `@at` time passed a minute ago. The job is accepted with the default `start_deadline`, and refused with
-    one of 30 s (api.md, Fields)."""
+    one of 30 s."""
     here = schedules(Lab().start())
     here.check_job(put("@at 2027-01-15T07:59:00Z"))
     with pytest.raises(InvalidSchedule):

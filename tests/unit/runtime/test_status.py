@@ -252,8 +252,7 @@ def test_changed_tags_appear_in_the_status_and_apply_to_new_runs() -> None:
 
 
 def test_an_agent_has_the_documented_built_in_tags() -> None:
-    """The built-in tags, such as `meshcron.host` and `meshcron.os`, describe the machine. api.md lists them under
-    Fields, `tags`."""
+    """The built-in tags, such as `meshcron.host` and `meshcron.os`, describe the machine."""
     assert host_attributes("box", ["www", "alice"]) == {
         "meshcron.user": getpass.getuser(),
         "meshcron.run_as": "www,alice",

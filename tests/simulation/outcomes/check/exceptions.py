@@ -68,7 +68,8 @@ EXCEPTIONS = {
         "warning.",
     ),
     "paused after dispatch": Citation(
-        "how-it-works.md", "Disabling or pausing the job skips it, even if you undo that before the run is due."
+        "reference/how-it-works.md",
+        "Disabling or pausing the job skips it, even if you undo that before the run is due.",
     ),
     "machine paused while waiting": Citation(
         "operating.md",
@@ -78,14 +79,15 @@ EXCEPTIONS = {
     "killed": Citation(
         "jobs.md", "`meshcron history --wide` shows a run that waits, and `meshcron kill JOB ID` cancels it."
     ),
-    "tags changed": Citation("configuration.md", "Jobs select machines by their tags."),
+    "tags changed": Citation("reference/configuration.md", "Jobs select machines by their tags."),
     "not needed": Citation(
         "jobs.md", "An exit code from 1 to 125 then skips the machine as `not needed`, without an alert"
     ),
     "one manual run waits": Citation("job-rules.md", "Only one manual run waits, unless `concurrency` is `allow`."),
     "rollout stopped": Citation("jobs.md", "The first failure skips the rest, unless the job has `--keep-going`."),
     "late result of a lost run": Citation(
-        "how-it-works.md", "`lost` means that the result is unknown, so it is the only result that can change."
+        "reference/how-it-works.md",
+        "`lost` means that the result is unknown, so it is the only result that can change.",
     ),
     "ping after an outage": Citation("monitors.md", "While the cluster has no leader, pings are rejected."),
     "missed run with an age": Citation(
@@ -97,11 +99,11 @@ EXCEPTIONS = {
         "notifications.md", "If no machine matches a job's tags, you get one mail and then a daily reminder."
     ),
     "dispatched to a machine that fails": Citation(
-        "how-it-works.md",
+        "reference/how-it-works.md",
         "If the machine fails, the run does not move to another one, because it could then start twice. It starts "
         "late if the machine returns in time.",
     ),
-    "lost": Citation("how-it-works.md", "Such a run is repeated only with `on_lost: rerun`."),
+    "lost": Citation("reference/how-it-works.md", "Such a run is repeated only with `on_lost: rerun`."),
     "retry or manual run not caught up": Citation("operating.md", "but not on retries or manual runs."),
     "stale standalone result": Citation(
         "standalone-jobs.md",
@@ -117,7 +119,7 @@ EXCEPTIONS = {
     ),
     # A run starts late, or gives way to a newer one.
     "manual run waits for unheard machines": Citation(
-        "how-it-works.md",
+        "reference/how-it-works.md",
         "Just after the leader has restarted, a manual run waits up to 3 seconds for those of its machines that the "
         "leader has not heard yet. Its logical time is the end of that wait.",
     ),
@@ -151,7 +153,7 @@ EXCEPTIONS = {
         "job-rules.md", "A run that is asleep and a `@reboot` job with `--overdue-after never` do not count"
     ),
     "lost run overlaps": Citation(
-        "how-it-works.md",
+        "reference/how-it-works.md",
         "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "
         "a lock.",
     ),
@@ -163,8 +165,11 @@ EXCEPTIONS = {
     ),
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
-        "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."
+        "reference/how-it-works.md",
+        "An edit of the job does not affect it. If you postpone the job, this run still starts.",
     ),
     # A job needs no attention although its latest time has failed.
-    "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
+    "disabled job needs no attention": Citation(
+        "reference/api-jobs.md", "It needs no attention, even if it has failed"
+    ),
 }

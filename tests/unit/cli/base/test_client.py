@@ -111,7 +111,7 @@ def chunked(*chunks: bytes, ended: bool = True) -> bytes:
 def test_each_api_error_maps_to_its_exit_code(
     agent: Any, client: Client, status: int, code: str, exit_code: int
 ) -> None:
-    """The exit codes are those of the table in docs/cli.md."""
+    """The exit codes are those of the table in docs/reference/cli.md."""
     agent.will_respond("GET", "/v1/jobs", refused(status, code))
     with pytest.raises(ApiFailure) as raised:
         client.get(url_path("jobs"))

@@ -17,7 +17,7 @@ UNKNOWN = "unless their directory is a volume"
 
 
 def test_every_example_mounts_a_host_directory_at_the_same_path():
-    files = {ROOT / "conf/compose.yaml", ROOT / "README.md", *ROOT.glob("docs/*.md")}
+    files = {ROOT / "conf/compose.yaml", ROOT / "README.md", *ROOT.glob("docs/**/*.md")}
     mounts = {
         pair for file in files for pair in re.findall(r"[ `](/[\w./-]+):(/[\w./-]+)(?::r[ow])?[\s`]", file.read_text())
     }

@@ -192,7 +192,7 @@ def test_a_job_that_is_started_by_its_parent_follows_its_concurrency_policy(
     policy: str, first: list[str], then: list[str]
 ) -> None:
     """A parent job finishes three times, and triggers its child job each time, while the child's first run continues.
-    The child's `concurrency` setting treats these runs like overlapping ticks (api.md, Fields)."""
+    The child's `concurrency` setting treats these runs like overlapping ticks."""
     lab = Lab().start()
     lab.put("parent", "@yearly")
     lab.put("child", "@manually", parent_jobs=("parent",), concurrency=policy)
