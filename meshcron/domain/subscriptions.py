@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from meshcron.domain.event_types import EventType
 from meshcron.domain.model import Job
-from meshcron.domain.notices import EventType, Receiver
+from meshcron.domain.notices import Receiver
 
 
 class Subscription(Struct, frozen=True):

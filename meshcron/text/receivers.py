@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
 
+from meshcron.domain.event_types import EVENTS
 from meshcron.domain.notices import Receiver, masked
 from meshcron.errors import InvalidRequest
 
@@ -77,7 +78,7 @@ _REPORTS_FAILURE = re.compile(r"[?&](status=down|state=fail)(&|$)")
 _CRONITOR_STATE = re.compile(r"(?P<monitor>/(?:(?:p|ping)/[^/]+/)?[^/]+)/(?P<state>run|complete|fail|ok|tick)/?")
 """The path of a Cronitor URL that ends with the state which it reports."""
 
-_GOOD_NEWS = frozenset({"success", "recovery", "machine_up"})
+_GOOD_NEWS = frozenset(event for event, traits in EVENTS.items() if traits.ping == "up")
 
 MAIL_ADDRESS = re.compile(r"""(?!["\\]*(?:[|/]|(?i::include:)))[^\s@,;<>]+@[^\s@,;<>]+""")
 """It excludes the addresses that a mail server could deliver to a program or a file."""

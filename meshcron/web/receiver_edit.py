@@ -7,8 +7,9 @@ from types import MappingProxyType
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
+from meshcron.domain.event_types import EVENTS, RECEIVER_EVENTS
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import HIDDEN, RECEIVER_EVENTS, Receiver
+from meshcron.domain.notices import HIDDEN, Receiver
 from meshcron.domain.resource_revisions import revision_of
 from meshcron.errors import InvalidRequest, MeshcronError, PreconditionFailed
 from meshcron.formats.api_constants import RECEIVER_KINDS
@@ -22,7 +23,7 @@ from meshcron.text.receivers import redacted_address
 from meshcron.web.form_errors import COMBINED, CheckedForm, Rewordings, explain
 from meshcron.web.form_page import shown_revision
 from meshcron.web.page import Form
-from meshcron.web.receiver_forms import EVENTS, FORMAT_CHOICES, REWORDINGS, ask_again
+from meshcron.web.receiver_forms import FORMAT_CHOICES, REWORDINGS, ask_again
 from meshcron.web.widgets.markup import Markup, join
 
 SHOWN = ("digest", "timezone", "server", "sender", "format", "ca")
@@ -95,7 +96,7 @@ def form_values(stored: Resource | None, form: Form, error: MeshcronError | None
         "address": redacted_address(receiver) if stored else "",
         "form": CheckedForm(current | mine | hidden, wrong, notice),
         "inputs": INPUTS[receiver.kind],
-        "events": EVENTS,
+        "events": {event: EVENTS[event].label for event in RECEIVER_EVENTS},
         "formats": FORMAT_CHOICES,
         "credentials": CREDENTIALS,
     }
@@ -111,7 +112,8 @@ def _receiver(stored: Resource | None, form: Form) -> Receiver:
 
 def _explain(error: MeshcronError, form: Form, kind: str) -> tuple[dict[str, Markup], Markup]:
     """An error about the events is shown at the checked event that it names."""
-    named = (f"on-{event}" for event in EVENTS if f'"{event}"' in str(error) and form.get(f"on-{event}") == "true")
+    checked = (event for event in RECEIVER_EVENTS if form.get(f"on-{event}") == "true")
+    named = (f"on-{event}" for event in checked if f'"{event}"' in str(error))
     return explain(error, {key: key for key in INPUTS[kind]} | {"on": next(named, "")}, EDIT_REWORDINGS)
 
 

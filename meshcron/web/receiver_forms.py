@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from meshcron.domain.notices import FORMATS, EventType
+from meshcron.domain.notices import FORMATS
 from meshcron.errors import Conflict, MeshcronError
 from meshcron.formats.api_constants import NO_RECEIVERS
 from meshcron.service.admin.receivers import REPLACE_HINT
@@ -14,24 +14,6 @@ from meshcron.text.receivers import HEADER_CHARS_MAX, HEADERS_MAX
 from meshcron.web.form_errors import CheckedForm, Rewordings, explain, taken
 from meshcron.web.widgets import links
 from meshcron.web.widgets.markup import Markup, join
-
-EVENTS: Mapping[EventType, str] = MappingProxyType(
-    {
-        "failure": "failures",
-        "recovery": "recoveries",
-        "missed": "missed runs",
-        "late": "late starts",
-        "long": "long runs",
-        "success": "successful runs",
-        "output": "output",
-        "warning": "runs with a warning",
-        "machine_down": "machine offline",
-        "machine_up": "machine back online",
-        "no_quorum": "no leader",
-        "clock": "wrong clock",
-    }
-)
-"""The label of each event type."""
 
 KINDS = MappingProxyType(
     {

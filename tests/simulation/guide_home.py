@@ -15,16 +15,9 @@ from msgspec.structs import replace
 from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.event_types import DEFAULT_EVENTS, MACHINE_EVENTS
 from meshcron.domain.model import HOST_TAG, Job
-from meshcron.domain.notices import (
-    DEFAULT_EVENTS,
-    MACHINE_EVENTS,
-    OVERDUE,
-    SOMETIMES_OFFLINE,
-    NotifyRule,
-    Receiver,
-    SendResult,
-)
+from meshcron.domain.notices import OVERDUE, SOMETIMES_OFFLINE, NotifyRule, Receiver, SendResult
 from meshcron.formats.wake import MAC_TAG
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.cluster_seeds import LONG_TIMES_US

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from meshcron.core import effects
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.event_types import DEFAULT_EVENTS, MACHINE_EVENTS
 from meshcron.domain.model import HOST_TAG
-from meshcron.domain.notices import DEFAULT_EVENTS, MACHINE_EVENTS, SOMETIMES_OFFLINE, Receiver
+from meshcron.domain.notices import SOMETIMES_OFFLINE, Receiver
 from meshcron.formats.rows import DropHistory
 from meshcron.runtime.schedules import Schedules
 from meshcron.service.health.status import Statuses

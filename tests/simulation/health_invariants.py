@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from math import inf
 
-from meshcron.domain.notices import MACHINE_EVENTS
+from meshcron.domain.event_types import MACHINE_EVENTS
 from tests.simulation.health_doubts import is_healthy, may_be_paused, may_have_ended
 from tests.simulation.health_problems import OVERDUE_KINDS, Problems, standstill
 from tests.simulation.real_work import ALWAYS, REMIND_S, SLACK_S, overlaps

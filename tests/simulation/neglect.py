@@ -17,8 +17,9 @@ from meshcron import spare_python
 from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
+from meshcron.domain.event_types import DEFAULT_EVENTS, MACHINE_EVENTS
 from meshcron.domain.model import HOST_TAG
-from meshcron.domain.notices import DEFAULT_EVENTS, MACHINE_EVENTS, SOMETIMES_OFFLINE, Receiver, SendResult
+from meshcron.domain.notices import SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats.messages import Call
 from meshcron.runtime.certificates import Certificate, ServedCertificates

@@ -11,8 +11,9 @@ import pytest
 
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.event_types import MACHINE_EVENTS
 from meshcron.domain.model import Execution, History, Job, Member, Resource, Status
-from meshcron.domain.notices import MACHINE_EVENTS, Receiver
+from meshcron.domain.notices import Receiver
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.status import AgentInfo, AgentStatus
 from tests.simulation.cluster import Cluster

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from meshcron.core.schedule.calendars import calendar_body, day_of
 from meshcron.domain import commands
+from meshcron.domain.event_types import MACHINE_EVENTS
 from meshcron.domain.model import HOST_TAG, Resource
-from meshcron.domain.notices import MACHINE_EVENTS, NotifyRule, Receiver, SendResult, receiver_remedy
+from meshcron.domain.notices import NotifyRule, Receiver, SendResult, receiver_remedy
 from meshcron.runtime.reminders.watch import FILE
 from tests.simulation.neglect import MAIL, Site
 from tests.simulation.scenes import add_receiver, ask, led, put, run_now

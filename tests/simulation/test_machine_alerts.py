@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
+from meshcron.domain.event_types import MACHINE_EVENTS
+from meshcron.domain.notices import QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.formats.messages import AnyHeartbeat
 from meshcron.runtime.status import AgentStatus
 from tests.simulation.cluster import Cluster

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
-from typing import Literal
+from typing import get_args
 
 from msgspec import Struct
 
+from meshcron.domain.event_types import EVENTS, Severity
 from meshcron.domain.notices import Message, Notice
 from meshcron.runtime.notify.outline import outlined
 from meshcron.runtime.notify.text import Formatter, RenderedMessage, shortened
@@ -40,11 +41,6 @@ class Draft(Struct, frozen=True):
         """Return the web UI link for one event of the message: its run, job or machine. Returns "" if there is none."""
         return Formatter(lambda: self.page).url(notice)
 
-    def severity(self) -> Literal["failure", "warning", "success", "info"]:
+    def severity(self) -> Severity:
         """Return the Apprise notification type for the most serious event in the message."""
-        events = {notice.event for notice in self.message.notices}
-        if events & {"failure", "missed", "machine_down", "no_quorum", "disk_full"}:
-            return "failure"
-        if events & {"late", "long", "warning", "clock", "setup"}:
-            return "warning"
-        return "success" if events & {"success", "recovery", "machine_up"} else "info"
+        return max((EVENTS[notice.event].severity for notice in self.message.notices), key=get_args(Severity).index)

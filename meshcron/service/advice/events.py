@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from meshcron.domain.event_types import DEFAULT_EVENTS, EventType
 from meshcron.domain.model import Job
-from meshcron.domain.notices import DEFAULT_EVENTS, EventType, Receiver
+from meshcron.domain.notices import Receiver
 from meshcron.domain.subscriptions import subscriptions_of
 from meshcron.service.advice.machines import listed
 from meshcron.service.advice.remedies import Advice

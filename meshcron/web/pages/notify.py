@@ -8,6 +8,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.api.base.context import Context
+from meshcron.domain.event_types import EVENTS
 from meshcron.domain.notices import Delivery, Receiver, ReceiverTestResult
 from meshcron.errors import MeshcronError
 from meshcron.service.admin.credentials import new_id
@@ -18,7 +19,6 @@ from meshcron.text.receivers import redacted_address
 from meshcron.web.form_errors import CheckedForm, explain
 from meshcron.web.form_page import FormPage
 from meshcron.web.page import Form
-from meshcron.web.receiver_forms import EVENTS
 from meshcron.web.widgets import links
 
 LOCKED = "This agent cannot decrypt the receiver. Edit it, and enter its URL, password, headers and template again."
@@ -63,7 +63,7 @@ def _settings(receiver: Receiver) -> dict[str, str]:
 def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receivers: Receivers) -> ShownReceiver:
     own = [delivery for delivery in deliveries if delivery.receiver == name]
     summary = [f"a summary at {receiver.digest} {receiver.timezone or 'UTC'}"] if receiver.digest else []
-    events = [EVENTS[event] for event in receiver.on] + summary
+    events = [EVENTS[event].label for event in receiver.on] + summary
     return ShownReceiver(
         name=name,
         address=redacted_address(receiver) if receiver.to else "the owner of each job",

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.notices import EventType, Receiver
+from meshcron.domain.event_types import EventType
+from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
 from meshcron.text.receivers import NO_APPRISE, how_to_add_apprise

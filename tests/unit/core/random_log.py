@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.event_types import DEFAULT_EVENTS
 from meshcron.domain.model import Execution, Resource, Token
-from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
+from meshcron.domain.notices import NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
 from meshcron.formats.protocol import FIRST, OLDEST, PROTOCOL

@@ -7,10 +7,10 @@ from typing import get_args, get_type_hints
 
 import pytest
 
+from meshcron.domain.event_types import JOB_EVENTS
 from meshcron.domain.field_types import Boolean, Choice, Duration, Field, Group, Integer, List, Object, String
 from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB, FIELDS, default_of
 from meshcron.domain.model import Job
-from meshcron.domain.notices import JOB_EVENTS
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema import forms, job_json, views
 from meshcron.text import durations

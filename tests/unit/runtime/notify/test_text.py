@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.constants import DAY_US, SECOND_US
-from meshcron.domain.notices import EventType, Message, Notice
+from meshcron.domain.event_types import EventType
+from meshcron.domain.notices import Message, Notice
 from meshcron.runtime.notify.text import Formatter, headline, ordinal, plain
 
 NOW_US = 1_893_456_000 * SECOND_US

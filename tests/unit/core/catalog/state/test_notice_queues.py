@@ -12,7 +12,8 @@ from meshcron.core.catalog.state.notice_queues import (
     NoticeQueues,
     QueuedNotice,
 )
-from meshcron.domain.notices import EventType, Notice
+from meshcron.domain.event_types import EventType
+from meshcron.domain.notices import Notice
 
 
 def add(
