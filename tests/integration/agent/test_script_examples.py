@@ -1,4 +1,4 @@
-"""The shell examples of docs/scripts.md and docs/reference/api-runs.md, with a real agent and the scripts of the wheel."""
+"""The shell examples of scripts.md and api-runs.md, with a real agent and the scripts of the wheel."""
 
 from __future__ import annotations
 
