@@ -28,8 +28,8 @@ runpy.run_module("meshcron", run_name="__main__")
 BROWSE = """
 import os, pathlib
 from meshcron.net.keys import parse_key
-from meshcron.runtime.doctor.survey import survey
-for neighbor in survey(parse_key(os.environ["MESHCRON_KEY"]), None, pathlib.Path(), (), ()).neighbors:
+from meshcron.runtime.doctor.survey import run_survey
+for neighbor in run_survey(parse_key(os.environ["MESHCRON_KEY"]), None, pathlib.Path(), (), ()).neighbors:
     print(*neighbor.hosts)
 """
 

@@ -12,7 +12,7 @@ from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, Parameter
 from meshcron.pacing import batches
-from meshcron.service.actions.delivery import undelivered
+from meshcron.service.actions.delivery import wait_for_delivery
 from meshcron.service.actions.reverts import preview, revert
 from meshcron.service.advice.writes import dispatched_runs
 from meshcron.service.reads.audit import PAGE_ROWS, AuditEntry, search
@@ -84,7 +84,8 @@ class RevertHandler(Handler):
             result = await preview(service, id_)
         else:
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
-            late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
+            late = dispatched_runs(service, result.job)
+            late += await wait_for_delivery(service, [service.job_uid(result.job.name)])
         ignored = ["the body has fields other than dry_run, which are ignored"] if unknown else []
         if result.revision:
             self.set_header("ETag", f'"{result.revision}"')

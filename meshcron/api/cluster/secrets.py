@@ -16,7 +16,7 @@ from meshcron.domain.model import SECRET_BYTES_MAX, Resource
 from meshcron.domain.resource_revisions import revision_of
 from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
-from meshcron.service.actions.delivery import undelivered
+from meshcron.service.actions.delivery import wait_for_delivery
 from meshcron.service.actions.imported_secrets import ImportedSecrets
 from meshcron.service.admin.secrets import secret_of
 from meshcron.service.admin.tokens import has_initial_token, refuse_initial_token, revoke_initial_token
@@ -114,7 +114,7 @@ class SecretHandler(Handler):
         set_etag(self, revision_of(secret))
         result = _secret_json(secret)
         users = secrets.users().get(name, []) if service.catalog.holders.by_job else []
-        if behind := await undelivered(service, [service.job_uid(job) for job in users]):
+        if behind := await wait_for_delivery(service, [service.job_uid(job) for job in users]):
             result["warnings"] = behind
         return result
 

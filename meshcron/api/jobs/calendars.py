@@ -9,7 +9,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import CONDITIONS, ETAG, IDEMPOTENCY_KEY, PAGE
 from meshcron.domain.resource_revisions import revision_of
-from meshcron.service.actions.delivery import undelivered
+from meshcron.service.actions.delivery import wait_for_delivery
 from meshcron.service.reads.calendars import CalendarJson, calendar_json
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import about
@@ -51,7 +51,7 @@ class CalendarHandler(Handler):
         set_etag(self, revision_of(calendar))
         result = calendar_json(calendar, self.context.calendars.users())
         service = self.context.service
-        if warnings := [*warnings, *await undelivered(service, [service.job_uid(job) for job in result["jobs"]])]:
+        if warnings := [*warnings, *await wait_for_delivery(service, [service.job_uid(job) for job in result["jobs"]])]:
             result["warnings"] = warnings
         return result
 

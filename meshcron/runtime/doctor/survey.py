@@ -53,7 +53,7 @@ class Survey(Struct, frozen=True, kw_only=True):
     """A message with its remedy, if another agent responds with the node ID of this machine's agent."""
 
 
-def survey(
+def run_survey(
     key: ClusterKey,
     report: Diagnosis | None,
     data_dir: Path,
@@ -63,6 +63,7 @@ def survey(
     """Find other agents by mDNS and at the `join` addresses, and test whether their join ports are reachable.
 
     `report` is from the agent of `data_dir`, if it runs. `interfaces` are the mDNS interfaces (None = no mDNS).
+    From this call on, the process logs only errors.
     """
     configure_logs("error", "text")  # the findings already cover the warnings
     own = [
@@ -71,14 +72,14 @@ def survey(
         if machine.own
         for at in clones.own_gates(data_dir, machine.addresses)
     ]
-    found = asyncio.run(_survey(key, report.id if report else "", own, join, interfaces))
+    survey = asyncio.run(_probe_network(key, report.id if report else "", own, join, interfaces))
     # All machines may share one `join` list. That our own agent accepts our key proves nothing.
     own_joins = clones.own_gates(data_dir, [host for host, _ in join]) if report else []
     itself = {Neighbor("", (host,), port, "open") for host, port in own_joins}
-    return replace(found, neighbors=tuple(neighbor for neighbor in found.neighbors if neighbor not in itself))
+    return replace(survey, neighbors=tuple(neighbor for neighbor in survey.neighbors if neighbor not in itself))
 
 
-async def _survey(
+async def _probe_network(
     key: ClusterKey,
     own_id: str,
     own: list[tuple[str, int]],

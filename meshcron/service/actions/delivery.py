@@ -1,4 +1,4 @@
-"""Finds the machines that a change of their standalone jobs has not reached."""
+"""Waits until a change of standalone jobs reaches their machines, and warns about those that it does not reach."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ NAMED_MAX = 3
 """The most jobs that a warning names."""
 
 
-async def undelivered(service: Service, uids: Collection[int], *, stops: bool = False, tag: str = "") -> list[str]:
+async def wait_for_delivery(
+    service: Service, uids: Collection[int], *, stops: bool = False, tag: str = ""
+) -> list[str]:
     """Waits briefly until the machines of these jobs have stored a change. Returns a warning for each that has not.
 
     Call it once, after all writes of a request. `stops` means that the change was meant to stop the jobs. With `tag`,

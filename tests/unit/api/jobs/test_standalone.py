@@ -10,7 +10,7 @@ import pytest
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import LastResult, LocalJob
-from meshcron.service.actions.delivery import WAIT_US, undelivered
+from meshcron.service.actions.delivery import WAIT_US, wait_for_delivery
 from meshcron.service.standalone import OVERDUE_US
 from meshcron.text.times import instant_text
 from tests.unit import virtual_time
@@ -214,7 +214,8 @@ def test_a_change_to_a_standalone_job_waits_up_to_two_seconds_for_its_machine_to
         loop = asyncio.get_running_loop()
         began = loop.time()
         loop.call_later(confirms_seconds, cluster.received.clear)
-        return await undelivered(cluster.service(), [cluster.views["backup"].uid], stops=True), loop.time() - began
+        warnings = await wait_for_delivery(cluster.service(), [cluster.views["backup"].uid], stops=True)
+        return warnings, loop.time() - began
 
     assert virtual_time.run(write()) == (warnings, pytest.approx(seconds, abs=0.001))
 
