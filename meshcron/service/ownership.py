@@ -18,7 +18,6 @@ from meshcron.formats.run_as import listed_users
 from meshcron.service.caller import only_own_jobs
 from meshcron.service.crontab_lines import LineMark
 from meshcron.service.job_metadata import is_from_user, is_managed, line_of, source_of, with_source
-from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
 
 JOBS_MAX = 100
@@ -81,11 +80,6 @@ class Ownership:
         if self.account and (stored := self._service.find_job(name)) and not self.is_visible(stored.job):
             raise self._refusal("name", "is taken by a job that is not yours", "choose another name")
 
-    def check_body(self, body: JsonObject) -> None:
-        """Raises InvalidRequest for what must not even be validated: that tries the pattern, which can take hours."""
-        if self.account and body.get("fail_on_output"):
-            raise self._not_allowed("fail_on_output")
-
     def is_in_source(self, job: Job, source: str) -> bool:
         """Whether a job has this source, and the caller's files may delete it."""
         return source_of(job) == source and self.is_visible(job) and not self.other_owner(job)
@@ -113,7 +107,7 @@ class Ownership:
             )
             raise self._refusal("tags", f"must name one machine with {self.account} in its setting run_as", remedy)
         if key := _refused_key(job, self.account):
-            raise self._not_allowed(key)
+            raise self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
         if (mark := line_of(job)) not in {"", stored and line_of(stored.job)} and not LineMark.parse(mark).is_of(
             self.account
         ):
@@ -124,9 +118,6 @@ class Ownership:
             if not (self.is_visible(parent.job) if parent else name in unsaved):
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
         return with_source(job, source_of(job), self.account)
-
-    def _not_allowed(self, key: str) -> InvalidRequest:
-        return self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
 
     def _refusal(self, field: str, why: str, remedy: str) -> InvalidRequest:
         return InvalidRequest(field, why, f"{remedy}; {only_own_jobs(self.account)}")

@@ -362,6 +362,7 @@ def test_a_user_can_edit_export_and_apply_an_imported_job(anna):
 
 def test_a_refused_pattern_is_never_tried(anna):
     """A search with this one would not end."""
+    assert anna("POST", "/v1/jobs", job("mine")).status == 201
     body = job("mine", fail_on_output="(|)" * 100 + "(?!)")
     for method, path in (("POST", "/v1/jobs"), ("PUT", "/v1/jobs/mine"), ("PATCH", "/v1/jobs/mine")):
         assert refusal(anna(method, path, body)) == (400, "fail_on_output")
