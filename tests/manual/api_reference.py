@@ -11,21 +11,19 @@ from meshcron.web import routes as web
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api-routes.md"
 MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
-
 def reference() -> str:
     """One table, grouped by section. Routes with the same role and description share a row."""
     rows: dict[Section, dict[str, list[str]]] = {section: {} for section in Section}
     for path, handler in (*api.ROUTES, *web.ROUTES):
         for method, one in handler.OPERATIONS.items():
             role = "none" if one.role == "open" else f"`{one.role}`"
-            role += " or `job`" if one.job_tokens else ""
-            role += "" if one.user_tokens == "refused" else " or `user`"
+            role += ", `job`" if one.job_tokens else ""
+            role += "" if one.user_tokens == "refused" else ", `user`"
             rows[one.section].setdefault(f"{role} | {one.summary}", []).append(f"`{method} {path}`")
     lines = ["", "| route | role | description |", "|---|---|---|"]
     for section, found in rows.items():
         lines += [f"| **{section}** | | |", *(f"| {', '.join(routes)} | {rest} |" for rest, routes in found.items())]
     return "\n".join(lines) + "\n"
-
 
 def page() -> str:
     """The expected content of the page."""
