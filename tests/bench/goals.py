@@ -1,4 +1,4 @@
-"""The goals: a field for each figure, a constant for each column. Shares refer to the limit (docs/benchmarks.md)."""
+"""The goals: a field for each figure, a constant for each column. Shares refer to the limit (benchmarks.md)."""
 
 from __future__ import annotations
 

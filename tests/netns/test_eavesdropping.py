@@ -1,4 +1,4 @@
-"""No credential is readable on the LAN while a user follows docs/fleet.md and the recipe for Home Assistant.
+"""No credential is readable on the LAN while a user follows docs/remote-api.md and the recipe for Home Assistant.
 
 The commands and haproxy.cfg are those of the manual. The test starts the agents and haproxy instead of Ansible and
 systemd, which tests/systemd covers, and its ssh does not use the network.

@@ -1,4 +1,4 @@
-"""The documented fail-over times (docs/benchmarks.md), asserted in virtual time."""
+"""The documented fail-over times (docs/reference/benchmarks.md), asserted in virtual time."""
 
 from __future__ import annotations
 

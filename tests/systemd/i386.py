@@ -57,7 +57,7 @@ def fill(root, lower_layers, script):
 def compiler():
     """The packages that the manual names for a 32-bit machine."""
     [packages] = re.findall(
-        r"apt-get install (build-essential[^`]*)", (layers.CHECKOUT / "docs/install.md").read_text()
+        r"apt-get install (build-essential[^`]*)", (layers.CHECKOUT / "docs/reference/supported-systems.md").read_text()
     )
     script = f"""
         apt-get -qq update --error-on=any

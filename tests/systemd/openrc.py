@@ -33,7 +33,7 @@ PROGRAMS = {"usr/bin": ("flock", "nice"), "harness": ("setpriv",), "optional": (
 """Programs of the host. Alpine's BusyBox has the first two, but Debian's does not. Users add the optional ones."""
 
 INSTALL_PACKAGES = "rm /usr/bin/setpriv && cp /optional/* /usr/bin"
-"""Stands in for the `apk add` of docs/install.md."""
+"""Stands in for the `apk add` of docs/reference/supported-systems.md."""
 
 
 def unpack(root, packages):

@@ -1,4 +1,4 @@
-"""docs/fleet.md works as it is written, with Debian's Ansible and haproxy. Run with `-s` to see Ansible's summaries."""
+"""fleet.md and remote-api.md work as written, with Debian's Ansible and haproxy. `-s` shows Ansible's summaries."""
 
 import itertools
 import json

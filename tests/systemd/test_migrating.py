@@ -1,4 +1,4 @@
-"""The advice of docs/migrating.md for anacron and for systemd timers gives the results that it promises."""
+"""The advice of docs/migrating-timers.md gives the results that it promises."""
 
 import re
 
@@ -12,7 +12,7 @@ from tests.systemd.test_recipes import statuses
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
-PAGE = (ROOT / "docs/migrating.md").read_text()
+PAGE = (ROOT / "docs/migrating-timers.md").read_text()
 SERVICE = "/etc/systemd/system/restic.service"
 
 

@@ -1,4 +1,4 @@
-"""conf/meshcron.openrc and the steps for Alpine in docs/install.md, on a machine with BusyBox and OpenRC."""
+"""conf/meshcron.openrc and the steps for Alpine in supported-systems.md, on a machine with BusyBox and OpenRC."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The files of conf/fleet and the token of docs/fleet.md, with Debian's Ansible and haproxy. CI runs this.
+"""The files of conf/fleet and the token of docs/remote-api.md, with Debian's Ansible and haproxy. CI runs this.
 
 test_fleet.py follows the whole guide.
 """

@@ -51,7 +51,7 @@ def test_no_page_or_message_writes_or_reads_the_users_netrc() -> None:
 
 def test_the_manual_warns_of_the_windows_shells_that_change_a_command() -> None:
     """meshcron cannot repair such a command, because it never sees the original."""
-    rows = [line for line in (ROOT / "docs" / "fleet.md").read_text().splitlines() if line.startswith("| ")]
+    rows = [line for line in (ROOT / "docs" / "remote-api.md").read_text().splitlines() if line.startswith("| ")]
     (powershell,), (git_bash,) = ([row for row in rows if shell in row] for shell in ("PowerShell 5", "Git Bash"))
     assert ("`apply`" in powershell, "single quotes" in powershell) == (True, False)
     assert "MSYS_NO_PATHCONV=1" in git_bash

@@ -111,7 +111,7 @@ def test_the_advice_after_a_failure_fits_the_error_of_pip(machine: Machine, erro
 def test_the_manual_names_the_same_compiler_packages_as_the_advice(machine: Machine) -> None:
     """tests/systemd/i386.py compiles the dependencies with those of the manual."""
     command = machine("product", pip_errors="Failed to build msgspec").stderr.splitlines()[-1]
-    assert f"`{command}`" in (SCRIPT.parents[1] / "docs/install.md").read_text()
+    assert f"`{command}`" in (SCRIPT.parents[1] / "docs/reference/supported-systems.md").read_text()
 
 
 def test_an_environment_with_an_old_python_is_named_before_pip_runs(machine: Machine) -> None:

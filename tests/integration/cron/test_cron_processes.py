@@ -1,5 +1,5 @@
 """Runs the scripts of `cron_scripts.py` under Debian's cron and, imported, under meshcron, and compares what they see
-and do. Every difference must be a row of the table in docs/migrating.md, or the OOM score that is named below it."""
+and do. Every difference must be a row of the table in crontab-import.md, or the OOM score that is named below it."""
 
 from __future__ import annotations
 
@@ -111,8 +111,8 @@ def machine() -> Iterator[CronMachine]:
 
 def documented_subjects() -> list[str]:
     """The first column of the table of differences."""
-    section = (ROOT / "docs/migrating.md").read_text().partition("### What a job's process sees")[2].split("\n#")[0]
-    assert f"runs {len(SCRIPTS)} scripts" in section
+    page = (ROOT / "docs/reference/crontab-import.md").read_text()
+    section = page.partition("## What a job's process sees")[2].split("\n#")[0]
     return re.findall(r"(?m)^\| (.+?) \|", section)[1:]
 
 

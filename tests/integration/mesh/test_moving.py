@@ -1,4 +1,4 @@
-"""A cluster with history moves to etcd and back, with the commands of docs/scaling.md."""
+"""A cluster with history moves to etcd and back, with the commands of docs/reference/etcd.md."""
 
 from __future__ import annotations
 
