@@ -64,7 +64,7 @@ class Week(Site):
 
 
 def test_a_hung_backup_is_overdue_after_two_scheduled_times_and_the_grace_period():
-    """The example in docs/notifications.md."""
+    """The example in docs/reference/notification-rules.md."""
     week = Week()
     backup = week.daily("backup", 3, concurrency="forbid")
     week.lasts = HOUR_S / 2

@@ -16,7 +16,7 @@ STATE = "systemctl show -p ActiveState -p NRestarts meshcron"
 
 def steps(page, heading):
     """The first code block below a heading."""
-    return re.search(rf"(?s)## {heading}\n.*?```bash\n(.*?)```", (ROOT / "docs" / page).read_text())[1]
+    return re.search(rf"(?s)# {heading}\n.*?```bash\n(.*?)```", (ROOT / "docs" / page).read_text())[1]
 
 
 def commands(error):
@@ -40,7 +40,7 @@ def test_the_only_voter_keeps_its_jobs_and_its_other_machine_after_a_move(machin
     server.run(f"{SSD} && {INSTALL} && meshcron add kept @yearly --on m1 -- true && meshcron run kept --wait")
     other.run(f"{INSTALL} --invite {server.run('meshcron invite').split()[-1]}")
     server.run("meshcron tag m1 role=server && meshcron tag m2 role=nas")
-    script = steps("operating.md", "Move the data directory")
+    script = steps("data-directory.md", "Move the data directory")
     server.run("set -e\n" + (re.sub(r"meshcron config set .*# or: ", "", script) if is_link else script))
     wait_until_it_runs_jobs(server)
     wait_for(lambda: online(server) == ["m1", "m2"], "the other machine", 120)

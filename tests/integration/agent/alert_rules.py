@@ -1,4 +1,4 @@
-"""Evaluates the alert rules in docs/notifications.md with promtool, on the metrics of a real agent."""
+"""Evaluates the alert rules in docs/external-monitoring.md with promtool, on the metrics of a real agent."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def scrape(agent):
 def check_alerts(directory, samples, minutes, *, failed, did_not_run, no_leader=False, overdue=()):
     """Assert which alerts fire if two agents report these samples for `minutes`. Timestamps are shifted, because
     promtool's clock begins at 0."""
-    manual = (ROOT / "docs/notifications.md").read_text()
+    manual = (ROOT / "docs/external-monitoring.md").read_text()
     (directory / "rules.yml").write_text(re.search(r"```yaml\n(groups:.*?)```", manual, re.DOTALL)[1])
     series = []
     for name, value in samples.items():

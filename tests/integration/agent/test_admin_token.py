@@ -1,4 +1,4 @@
-"""Revoked `admin` and local tokens of a real agent stay revoked, as docs/operating.md describes."""
+"""Revoked `admin` and local tokens of a real agent stay revoked, as docs/security.md describes."""
 
 from __future__ import annotations
 

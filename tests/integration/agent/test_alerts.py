@@ -1,4 +1,4 @@
-"""Prometheus's promtool checks the metrics of a real agent and the alert rules in docs/notifications.md."""
+"""Prometheus's promtool checks the metrics of a real agent and the alert rules in docs/external-monitoring.md."""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ def test_a_kill_counts_as_a_crash_but_a_restart_does_not(tmp_path: Path) -> None
 
 
 def test_the_manuals_second_check_fails_while_a_receiver_does(tmp_path: Path) -> None:
-    section = (ROOT / "docs/notifications.md").read_text().partition("### Watch your only receiver")[2]
+    section = (ROOT / "docs/external-monitoring.md").read_text().partition("## Watch your only receiver")[2]
     recipe = section.split("```")[1].removeprefix("bash\n").replace("\\\n", "")
     agent = RealAgent(tmp_path / "data", "--name", "web1", "--notify-local", HERE)
     check = "/ping/5bf66975-d4c7-4bf5-bcc8-b8d8a82ea278"

@@ -19,14 +19,14 @@ EXCEPTIONS = {
     "disabled while waiting": Citation(
         "jobs.md", "Disabling a job also cancels its waiting runs and retries, without an alert."
     ),
-    "paused": Citation("operating.md", "Runs that are due during a pause are skipped, and not caught up."),
+    "paused": Citation("maintenance.md", "Runs that are due during a pause are skipped, and not caught up."),
     "blackout": Citation(
         "schedules.md",
         "A tick in a blackout or on a day of a calendar is recorded as skipped, with the reason, and is not caught up. "
         "A run after a parent is skipped too.",
     ),
     "not caught up": Citation(
-        "operating.md", "`--catch-up latest` starts the last missed run, `all` up to 100 of them, and `skip` none."
+        "maintenance.md", "`--catch-up latest` starts the last missed run, `all` up to 100 of them, and `skip` none."
     ),
     "late run replaced": Citation("job-rules.md", "With `latest`, a new run replaces the waiting one."),
     "killed while asleep": Citation(
@@ -72,7 +72,7 @@ EXCEPTIONS = {
         "Disabling or pausing the job skips it, even if you undo that before the run is due.",
     ),
     "machine paused while waiting": Citation(
-        "operating.md",
+        "maintenance.md",
         "If only some of its machines are paused, a child or queued run starts on the others, and skips those.",
     ),
     "deleted": Citation("jobs.md", "`meshcron rm JOB` deletes the job and its history."),
@@ -104,7 +104,7 @@ EXCEPTIONS = {
         "late if the machine returns in time.",
     ),
     "lost": Citation("reference/how-it-works.md", "Such a run is repeated only with `on_lost: rerun`."),
-    "retry or manual run not caught up": Citation("operating.md", "but not on retries or manual runs."),
+    "retry or manual run not caught up": Citation("maintenance.md", "but not on retries or manual runs."),
     "stale standalone result": Citation(
         "standalone-jobs.md",
         "Of the results that have waited for over 10 seconds, only the newest causes a retry and starts child jobs.",
