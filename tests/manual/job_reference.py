@@ -1,4 +1,4 @@
-"""Generates the tables in docs/job-fields.md."""
+"""Generates the tables in docs/reference/job-fields.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType, Group
 from meshcron.domain.job_fields import default_text, in_group
 
-PAGE = Path(__file__).parents[2] / "docs" / "job-fields.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "job-fields.md"
 START = "<!-- Generated: scripts/manual -->\n"
 END = "<!-- End of the generated part -->\n"
 
@@ -31,11 +31,12 @@ def type_name(kind: FieldType) -> str:
 def row(field: Field) -> str:
     text = re.sub(r"\$\{NAME\}|\*/2|\*|#!", lambda found: f"`{found[0]}`", field.description)
     text = re.sub(r"'(.*?\*.*?)'", lambda found: "`" + found[1].replace("`", "") + "`", text)
+    syntax = "" if field.metavar.isalpha() else f" {field.metavar}"  # a plain placeholder only repeats the type
+    option = f"{', '.join(field.flags)}{syntax}".strip()
     cells = (
-        f"`{field.key}`",
+        f"`{field.key}`, `{option}`" if field.option else f"`{field.key}`",
         type_name(field.type),
         "required" if field.required else "read-only" if field.read_only else default_text(field),
-        f"`{' '.join([', '.join(field.flags), field.metavar]).strip()}`" if field.option else "",
         text,
     )
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
@@ -45,7 +46,7 @@ def page() -> str:
     """The page as it should be."""
     lines = []
     for group in Group:
-        lines += ["", f"## {group}", "", "| key | type | default | option | description |", "|---|---|---|---|---|"]
+        lines += ["", f"## {group}", "", "| key, option | type | default | description |", "|---|---|---|---|"]
         lines += map(row, in_group(group))
     text = PAGE.read_text(encoding="utf-8")
     return text[: text.index(START)] + START + "\n".join(lines) + "\n\n" + text[text.index(END) :]

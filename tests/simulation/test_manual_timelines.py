@@ -89,7 +89,7 @@ def test_a_hung_backup_is_overdue_after_two_scheduled_times_and_the_grace_period
 
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_a_child_starts_when_both_parents_have_succeeded_in_the_same_round(is_repeated):
-    """The example in docs/several-parents.md."""
+    """The example in docs/job-chains.md."""
     week = Week()
     week.daily("dump", 2)
     week.daily("sync", 2.5)
@@ -107,7 +107,7 @@ def test_a_child_starts_when_both_parents_have_succeeded_in_the_same_round(is_re
 
 
 def sleeping_backup():
-    """The example in docs/sleeping-machines.md, until the evening. Returns the week and the uids of both jobs."""
+    """A laptop sleeps during a backup, until the evening. Returns the week and the uids of both jobs."""
     week = Week(laptop=True)
     backup = week.daily("backup", 12, tags=WORKERS, lock="repo", timeout_us=2 * HOUR_US)
     prune = week.daily("prune", 15, lock="repo", start_deadline_us=12 * HOUR_US)

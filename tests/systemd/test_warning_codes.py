@@ -50,7 +50,7 @@ def web1(machines):
 
 def test_rsync_warns_of_a_vanished_file_and_fails_without_its_source(web1):
     web1.run("mkdir -p /srv/data /mnt/backup && echo text | tee /srv/data/first /srv/data/second")
-    web1.run(example("jobs.md", "Succeed with a warning").replace("@daily", "@manually"))
+    web1.run(example("job-failures.md", "Succeed with a warning").replace("@daily", "@manually"))
     web1.run("meshcron add child --parent mirror --on-parent -- ls /mnt/backup/data")
 
     web1.run("python3 -", stdin=RUN_WHILE_A_FILE_VANISHES)

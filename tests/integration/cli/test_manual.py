@@ -72,7 +72,7 @@ def test_the_example_commands_on_each_documentation_page_succeed(page, tmp_path,
             if args[0] == "run" and args[1] in in_containers:
                 continue  # the fake engine runs nothing. systemd/test_recipes.py runs these jobs
             for option, name in pairwise(args):
-                if option == "--job" and name not in agent.jobs():
+                if option in ("--job", "--parent") and name not in agent.jobs():
                     agent.add(name)
                 if option == "--notify":
                     meshcron("notify", "add", name, f"{agent.url}/health", MESHCRON_DATA_DIR=str(agent.directory))

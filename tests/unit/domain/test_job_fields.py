@@ -72,5 +72,5 @@ def test_the_definition_of_a_job_field_is_enough_to_validate_its_values(kind, gi
 
 
 def test_the_job_fields_page_is_up_to_date() -> None:
-    """If this fails, regenerate docs/job-fields.md with `scripts/manual`."""
+    """If this fails, regenerate docs/reference/job-fields.md with `scripts/manual`."""
     assert job_reference.PAGE.read_text(encoding="utf-8") == job_reference.page()

@@ -172,8 +172,8 @@ def test_schedules_are_immutable_and_compare_by_value() -> None:
 def test_ticks_follow_the_documented_rules_at_daylight_saving_changes(
     text: str, zone: str, start: str, ticks: list[str]
 ) -> None:
-    """docs/schedules.md says what happens to a local time that is skipped or occurs twice. Each case lists the next two
-    ticks around such a change."""
+    """docs/reference/schedules.md says what happens to a local time that is skipped or occurs twice. Each case lists
+    the next two ticks around such a change."""
     # If the local time `start` occurs twice, it means the first occurrence.
     assert local_times(next_n(parse(text, timezone=zone), us(start, zone), 2), zone) == ticks
 
