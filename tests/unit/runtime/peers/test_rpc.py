@@ -360,6 +360,8 @@ def test_a_write_is_not_resent_if_the_caller_could_not_detect_a_restart_of_the_r
         with pytest.raises(OutcomeUnknown, match=r"no response from the leader \(b\): timed out after 6 s"):
             await pair.a.ask("b", "POST", "/", {})
         assert len(pair.sent) == 1
+        with pytest.raises(NoLeader, match=r"^no response from the leader \(b\): timed out after 6 s"):
+            await pair.a.ask("b", "GET", "/", {})
         await pair.tasks.close()
 
     virtual_time.run(scenario())
