@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec.structs import replace
 
+from meshcron.core.due_ticks import next_tick
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Resource
 from meshcron.errors import InvalidSchedule
-from meshcron.runtime.schedules import Schedules
+from meshcron.runtime.schedules import BLACKED_OUT_LOOKS_MAX, Schedules
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
@@ -85,3 +88,10 @@ def test_the_upcoming_runs_of_an_unsaved_job_skip_its_calendars() -> None:
     first, *_ = schedules(lab).coming_of(job, 3)
     after_fair, *_ = schedules(lab).coming_of(replace(job, skip=("fair",)), 3)
     assert first < second(86_400) < after_fair == 4_102_444_800 * SECOND_US
+
+
+def test_the_search_for_the_next_run_is_short_if_blackouts_cover_all_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    lab = Lab().start()
+    lab.put("job", "* 3 * * *", blackout=("02:00-05:00",))
+    monkeypatch.setattr("meshcron.runtime.schedules.next_tick", searches := Mock(wraps=next_tick))
+    assert (schedules(lab).coming("job", 1), searches.call_count) == ((), BLACKED_OUT_LOOKS_MAX)
