@@ -7,9 +7,10 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from meshcron.domain.closed_machines import Candidate
-from meshcron.domain.diagnosis import EtcdHealth
+from meshcron.domain.diagnosis import EtcdHealth, MachineReport
 from meshcron.domain.model import Condition, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.quorum import Verdict, verdict_on
 from meshcron.domain.versions import usable_protocol
 
 ALIVE = 1
@@ -80,6 +81,24 @@ def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> li
     """The online members that have the tags of a job."""
     wanted = without_counts(tags)
     return [member for member in members if member.status == ALIVE and has_tags(wanted, member.tags, member.facts)]
+
+
+def cluster_verdict(agent: AgentView, members: Iterable[MemberView]) -> Verdict:
+    """The health of the cluster, as this agent sees it."""
+    machines = [
+        MachineReport(
+            id=member.node_id,
+            name=member.name,
+            online=member.status != FAILED,
+            sometimes_offline=is_sometimes_offline(member.facts),
+            voter=member.voter,
+            can_vote=member.can_vote,
+            leader=member.leader,
+            refused=member.is_refused,
+        )
+        for member in members
+    ]
+    return verdict_on(machines, on_etcd=agent.ledger == "etcd", has_broken_link=agent.has_broken_link)
 
 
 def vote_candidates(members: Iterable[MemberView]) -> list[Candidate]:

@@ -7,13 +7,12 @@ from collections.abc import Iterator, Sequence
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import listed
-from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS, receiver_remedy
-from meshcron.domain.quorum import possible_leaders, tolerated_losses
+from meshcron.domain.quorum import Verdict, verdict_on
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
 from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
@@ -118,7 +117,17 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         return
     if not report.on_etcd:
         yield from _sleeping_voters(report.machines)
-    yield _missing_machines(report) or _too_few_voters(report) or _healthy(report)
+    verdict = _verdict(report)
+    if verdict.missing:
+        yield _missing_machines(verdict, on_etcd=report.on_etcd)
+    elif verdict.no_failover:
+        yield Finding("quorum", "warning", *verdict.no_failover)
+    else:
+        yield _healthy(verdict, on_etcd=report.on_etcd)
+
+
+def _verdict(report: Diagnosis) -> Verdict:
+    return verdict_on(report.machines, on_etcd=report.on_etcd, has_broken_link=report.has_broken_link)
 
 
 def _not_ready(report: Diagnosis, *, has_other_problem: bool) -> Finding:
@@ -153,97 +162,40 @@ def _not_ready(report: Diagnosis, *, has_other_problem: bool) -> Finding:
     return Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
 
 
-def _missing_machines(report: Diagnosis) -> Finding | None:
+def _missing_machines(verdict: Verdict, *, on_etcd: bool) -> Finding:
     """Warn of machines that should be online, but are not."""
-    missing = [machine for machine in report.machines if _is_missing(machine)]
-    if not missing:
-        return None
-    names = listed(machine.name for machine in missing)
-
-    message = f"{_online_summary(report)}; offline: {names}"
+    names = listed(verdict.missing)
+    message = f"{_online_summary(verdict)}; offline: {names}"
     # With two of three voters online, the next loss stops the cluster. With a single voter, that is always so, and
     # the missing machines change nothing.
-    if _tolerated_losses(report) <= 0 and len(_possible_leaders(report)) != 1:
-        next_loss = "the leader" if report.on_etcd else "another voter"
+    if verdict.tolerated_losses <= 0 and len(verdict.candidates) != 1:
+        next_loss = "the leader" if on_etcd else "another voter"
         message += f". The loss of {next_loss} stops all but standalone jobs"
 
-    if all(machine.refused for machine in missing):  # they need an upgrade, so starting them would not help
+    if set(verdict.missing) <= set(verdict.refused):  # they need an upgrade, so starting them would not help
         remedy = 'follow the advice of the "versions" check'
     else:
         remedy = f"start {names}, or remove a machine that is permanently lost: meshcron members rm NAME"
     return Finding("quorum", "warning", message, remedy)
 
 
-def _too_few_voters(report: Diagnosis) -> Finding | None:
-    """Warn if a second machine looks like a standby, but cannot take over. On etcd, it can."""
-    if report.on_etcd:
-        return None
-    voters = [machine.name for machine in report.machines if machine.voter]
-    if warning := two_machines_warning(len(report.machines), voters):  # exactly two machines, and one of them votes
-        message, _, remedy = warning.partition("; ")
-        return Finding("quorum", "warning", message, remedy)
-    return _no_failover(report.machines)
-
-
-def _healthy(report: Diagnosis) -> Finding:
+def _healthy(verdict: Verdict, *, on_etcd: bool) -> Finding:
     """Say which losses the cluster survives. If it survives none, as with a single machine, promise nothing."""
-    message = _online_summary(report)
-    losses = _tolerated_losses(report)
-    has_one_voter = not report.on_etcd and len(_possible_leaders(report)) == 1
-    if has_one_voter and len(report.machines) > 1:  # for example, a server and two workers
+    message = _online_summary(verdict)
+    if not on_etcd and len(verdict.candidates) == 1 < verdict.total:  # for example, a server and two workers
         message += ". It is the only voter, so only standalone jobs start while it is offline"
-    elif losses > 0:
-        noun = "machine" if report.on_etcd else "voter"
-        message += f". The cluster survives the loss of {counted(losses, noun)}"
+    elif verdict.tolerated_losses > 0:
+        noun = "machine" if on_etcd else "voter"
+        message += f". The cluster survives the loss of {counted(verdict.tolerated_losses, noun)}"
     return Finding("quorum", "ok", message)
 
 
-def _online_summary(report: Diagnosis) -> str:
+def _online_summary(verdict: Verdict) -> str:
     """For example, `3 of 4 machines online (laptop is asleep), the leader is db1`."""
-    machines = report.machines
-    online = sum(machine.online for machine in machines)
-    asleep = [machine.name for machine in machines if not machine.online and not _is_missing(machine)]
-    leader = next((machine.name for machine in machines if machine.leader), "unknown")
-
-    summary = f"{online} of {counted(len(machines), 'machine')} online"
-    if asleep:
+    summary = f"{verdict.online} of {counted(verdict.total, 'machine')} online"
+    if asleep := [name for name in verdict.asleep if name not in verdict.missing]:
         summary += f" ({sleep_words(asleep)})"
-    return f"{summary}, the leader is {leader}"
-
-
-def _is_missing(machine: MachineReport) -> bool:
-    """Whether a machine is offline and should not be. A laptop may sleep, unless it votes or its version is refused."""
-    may_sleep = machine.sometimes_offline and not machine.voter and not machine.refused
-    return not machine.online and not may_sleep
-
-
-def _possible_leaders(report: Diagnosis) -> list[MachineReport]:
-    """The voters, or on etcd all machines except the workers."""
-    return possible_leaders(report.machines, on_etcd=report.on_etcd)
-
-
-def _tolerated_losses(report: Diagnosis) -> int:
-    """How many more possible leaders may fail: those beyond a majority, or on etcd all but one that are online."""
-    if report.has_broken_link:
-        return 0  # the voters that remain may be the two that cannot reach each other
-    candidates = _possible_leaders(report)
-    online = sum(machine.online for machine in candidates)
-    return tolerated_losses(online, len(candidates), on_etcd=report.on_etcd)
-
-
-def _no_failover(machines: Sequence[MachineReport]) -> Finding | None:
-    """Warn if a second server cannot take over, because the machines that would make a majority have no vote."""
-    voters = [machine.name for machine in machines if machine.voter]
-    servers = [machine.name for machine in machines if machine.can_vote and not machine.sometimes_offline]
-    if len(voters) != 1 or len(servers) != 2 or voters[0] not in servers:
-        return None
-    (standby,) = set(servers) - set(voters)
-    message = f"{voters[0]} is the only voter: if it fails, {standby} cannot take over, and only standalone jobs start"
-    remedy = "add a third machine that is always on and may vote"
-    if sleeping := sorted(machine.name for machine in machines if machine.can_vote and machine.sometimes_offline):
-        unset = '"meshcron config unset sometimes_offline" (and when_idle, if it is set)'
-        remedy += f", or let {sleeping[0]} vote: run {unset} there, and restart its agent"
-    return Finding("quorum", "warning", message, remedy)
+    return f"{summary}, the leader is {verdict.leader or 'unknown'}"
 
 
 def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
@@ -268,16 +220,14 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     if not receivers:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
-    candidates = _possible_leaders(report)
+    candidates = _verdict(report).candidates
     if (
         receivers
         and not failing
         and len(candidates) == 1
         and not any(receiver["kind"] == "ping" for receiver in receivers)
     ):
-        message = (
-            f"if {candidates[0].name} fails while no other machine is online, only an outside check can notify you"
-        )
+        message = f"if {candidates[0]} fails while no other machine is online, only an outside check can notify you"
         yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
     for receiver in receivers:
         last, repair = receiver["last"], receiver_remedy(receiver["name"])

@@ -19,6 +19,9 @@ CHECKS = tuple(
 )
 """Every check, in the order of the output."""
 
+NO_REPORT = "needs a report from the agent"
+"""Why a check was skipped. The check `agent` says whether the agent did not respond, or refused the token."""
+
 COLORS: dict[Status, str] = {"ok": "green", "warning": "yellow", "problem": "red", "not_checked": "cyan"}
 
 

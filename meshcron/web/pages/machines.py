@@ -10,12 +10,12 @@ from typing import ClassVar
 from meshcron.domain.constants import DAY_US, MINUTE_US
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
-from meshcron.domain.quorum import possible_leaders, tolerated_losses
+from meshcron.domain.quorum import Verdict
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Forbidden
 from meshcron.formats.invitation_code import COMMAND
 from meshcron.pacing import paced
-from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
+from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView, cluster_verdict
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, Window, run_of
 from meshcron.web.page import Page, unknown_action
@@ -65,9 +65,6 @@ class MachinesPage(Page):
         window = Window(times.now_us - DAY_US, times.now_us + MARGIN_US)
         issued = self.context.members.invitations() if self.may("admin") else ()
         has_standalone = bool(service.catalog.holders.by_job)
-        words = summary(members, problem, on_etcd=agent.ledger == "etcd", has_standalone=has_standalone)
-        if not problem and agent.has_broken_link:
-            words["outlook"] = "The cluster may not survive the loss of a voter."
         self.show_page(
             "machines.html",
             "Machines",
@@ -83,7 +80,7 @@ class MachinesPage(Page):
             activity={member.name: self._row(member, window, times) async for member in paced(members)},
             axis=day.axis(times, window),
             grid=day.grid(times, window),
-            **words,
+            **summary(agent, members, problem, has_standalone=has_standalone),
             **machine_states(service, times.now_us),
         )
 
@@ -164,51 +161,32 @@ def _is_long(execution: Execution, now_us: int) -> bool:
 
 
 def summary(
-    members: Sequence[MemberView], problem: str | None, *, on_etcd: bool = False, has_standalone: bool = False
+    agent: AgentView, members: Sequence[MemberView], problem: str | None, *, has_standalone: bool = False
 ) -> dict[str, str]:
     """The health of the cluster in words. `problem`: why it accepts no writes."""
-    candidates = possible_leaders(members, on_etcd=on_etcd)  # the voters, or on etcd all machines except the workers
-    online_candidates = [member.name for member in candidates if member.status != FAILED]
-    # Those beyond a majority may fail: one of three, or none if only two of three are online. On etcd, all but one.
-    losses = tolerated_losses(len(online_candidates), len(candidates), on_etcd=on_etcd)
-
+    verdict = cluster_verdict(agent, members)
+    explanation = f"The leader is {verdict.leader}. Jobs that can run on several machines use those that are online."
     if problem:
         outlook = "Only standalone jobs start." if has_standalone else "No new runs start."
         explanation = f"{problem[:1].upper()}{problem[1:]}."
-    elif losses > 0:
+    elif agent.has_broken_link:
+        outlook = "The cluster may not survive the loss of a voter."
+    elif (losses := verdict.tolerated_losses) > 0:
         count = {1: "one", 2: "two"}.get(losses, str(losses))
-        if _is_degraded(members):  # with four of five voters online, it survives the loss of "one more"
-            count += " more"
-        leader = next((member.name for member in members if member.leader), "")
-        outlook = f"The cluster survives the loss of {count}."
-        explanation = f"The leader is {leader}. Jobs that can run on several machines use those that are online."
+        outlook = f"The cluster survives the loss of {count}{' more' if verdict.missing else ''}."
     else:
-        outlook = f"The cluster stops if {' or '.join(online_candidates)} goes offline."
-        explanation = _what_it_needs(on_etcd=on_etcd)
+        outlook = f"The cluster stops if {' or '.join(verdict.online_candidates)} goes offline."
+        explanation = _what_it_needs(on_etcd=agent.ledger == "etcd")
         if has_standalone:
             explanation += " Standalone jobs keep running."
-    return {"headline": _headline(members, problem), "outlook": outlook, "explanation": explanation}
+    return {"headline": _headline(verdict, problem), "outlook": outlook, "explanation": explanation}
 
 
-def _headline(members: Sequence[MemberView], problem: str | None) -> str:
+def _headline(verdict: Verdict, problem: str | None) -> str:
     """For example, `Healthy: 3 of 4 machines online, 1 asleep.`"""
-    if problem:
-        state = "Unavailable"
-    elif _is_degraded(members):
-        state = "Degraded"
-    else:
-        state = "Healthy"
-    online = sum(member.status != FAILED for member in members)
-    headline = f"{state}: {online} of {text.plural(len(members), 'machine')} online"
-    if asleep := sum(member.is_asleep for member in members):
-        headline += f", {asleep} asleep"
-    return f"{headline}."
-
-
-def _is_degraded(members: Sequence[MemberView]) -> bool:
-    """Whether a machine is offline and should not be. A laptop that is asleep counts only if it is a voter."""
-    offline = [member for member in members if member.status == FAILED]
-    return any(member.voter or not member.is_asleep for member in offline)
+    state = "Unavailable" if problem else "Degraded" if verdict.missing else "Healthy"
+    asleep = f", {len(verdict.asleep)} asleep" if verdict.asleep else ""
+    return f"{state}: {verdict.online} of {text.plural(verdict.total, 'machine')} online{asleep}."
 
 
 def _what_it_needs(*, on_etcd: bool) -> str:

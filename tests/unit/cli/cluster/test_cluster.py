@@ -199,6 +199,11 @@ def test_members_suggests_invite_for_a_single_machine(cli: Any) -> None:
     assert "meshcron invite" in result.stderr
 
 
+def test_status_notes_like_doctor_that_a_second_server_cannot_take_over(cli: Any, agent: Any) -> None:
+    agent.members = [member("one"), member("two", voter=False), member("three", voter=False) | {"role": "worker"}]
+    assert "one is the only voter: if it fails, two cannot take over" in cli("status").stderr
+
+
 def test_the_cli_advises_adding_a_third_machine_to_a_cluster_of_two_with_one_voter(cli: Any, agent: Any) -> None:
     """A cluster of two machines looks redundant, but depends on its only voter. `status` and `members` print this
     advice on stderr."""

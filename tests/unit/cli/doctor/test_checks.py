@@ -304,6 +304,14 @@ def test_doctor_reports_a_problem_for_each_agent_warning_and_for_a_job_that_has_
     assert findings["jobs"][:2] == ("problem", "no online machine has the tags of 1 job: dump")
 
 
+def test_an_agent_that_refuses_the_token_is_not_called_unresponsive(doctor, agent):
+    refusal = {"code": "forbidden", "message": "a user token cannot do this", "hint": ""}
+    agent.will_respond("GET", "/v1/diagnosis", Reply(403, {"error": refusal}))
+    code, findings = doctor()
+    assert (code, findings["agent"][:2]) == (5, ("not_checked", refusal["message"]))
+    assert findings["ports"][1] == "connections to and from members: needs a report from the agent"
+
+
 def test_a_receiver_that_was_never_notified_is_reported_as_not_checked(doctor):
     """No real notification has been sent to a receiver yet, so `doctor` cannot tell whether the receiver works."""
     status, message, remedy = doctor(ALONE, [{"name": "me", "kind": "mail", "last": None}])[1]["receivers"]

@@ -38,7 +38,7 @@ def members(kinds):
     ],
 )
 def test_headline_counts_all_machines(kinds, expected):
-    found = summary(members(kinds), None)
+    found = summary(FakeCluster().agent_view(), members(kinds), None)
     assert f"{found['headline']} {found['outlook']}" == expected
 
 
@@ -51,7 +51,8 @@ def test_headline_counts_all_machines(kinds, expected):
     ],
 )
 def test_on_etcd_the_machines_page_says_that_one_online_voter_is_enough(kinds, expected):
-    found = summary([replace(one, can_vote=one.voter) for one in members(kinds)], None, on_etcd=True)
+    agent = replace(FakeCluster().agent_view(), ledger="etcd")
+    found = summary(agent, [replace(one, can_vote=one.voter) for one in members(kinds)], None)
     assert (found["outlook"], "majority" in found["explanation"]) == (expected, False)
 
 
