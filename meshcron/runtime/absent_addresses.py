@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-import structlog
+lazy import structlog
 
 from meshcron import systemd
 from meshcron.config import EVERYWHERE, Config
 from meshcron.listening import is_absent
-from meshcron.runtime.tasks import next_check
+lazy from meshcron.runtime.tasks import next_check
 
 CHECK_SECONDS = 1.0
 """How often the addresses are checked. With the default addresses, a check makes no system call."""
-
-log = structlog.get_logger("meshcron")
 
 
 def absent_addresses(config: Config) -> dict[str, str]:
@@ -31,6 +29,7 @@ def absent_addresses(config: Config) -> dict[str, str]:
 
 async def watch_addresses(config: Callable[[], Config], changed: Callable[[], None]) -> None:
     """Report each address that disappears or appears to the log and to systemd, and call `changed`."""
+    log = structlog.get_logger("meshcron")  # here, because `doctor` imports this module and logs nothing
     reported: dict[str, str] = {}
     while True:
         if (absent := absent_addresses(config())) != reported:

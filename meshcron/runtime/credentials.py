@@ -19,8 +19,8 @@ from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
 from meshcron.files import EXPOSED, LOCAL_FILE, NODE_FILE, exposure_remedy, rename_durably, write_new
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
-from meshcron.service.admin.tokens import INITIAL_ID
 from meshcron.store.files.directory import Identity
+lazy from meshcron.service.admin.tokens import INITIAL_ID
 
 ADMIN_FILE = "admin.token"
 TOKEN_BYTES = 32

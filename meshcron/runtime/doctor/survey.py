@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+lazy import asyncio
 
-import psutil
 from msgspec import Struct
 from msgspec.structs import replace
+lazy import psutil
 
 from meshcron.config import Config
 from meshcron.domain.diagnosis import Diagnosis, PortState
-from meshcron.net.interfaces import interface_addresses
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
-from meshcron.net.probe import probe
-from meshcron.runtime.logs import configure_logs
 from meshcron.runtime.processes.host.disk import DataDisk
-from meshcron.runtime.recovery import clones
-from meshcron.runtime.recovery.survivors import LOOK_SECONDS
+lazy from meshcron.net.interfaces import interface_addresses
+lazy from meshcron.net.probe import probe
+lazy from meshcron.runtime.logs import configure_logs
+lazy from meshcron.runtime.recovery import clones
+lazy from meshcron.runtime.recovery.survivors import LOOK_SECONDS
 
 GATES_MAX = 100
 """Maximum number of announced agents to probe, since any host on the network can forge announcements."""
@@ -65,6 +65,8 @@ def run_survey(
     `report` is from the agent of `data_dir`, if it runs. `interfaces` are the mDNS interfaces (None = no mDNS).
     From this call on, the process logs only errors.
     """
+    if interfaces is None and not join:
+        return Survey(has_interface=False)
     configure_logs("error", "text")  # the findings already cover the warnings
     own = [
         at
