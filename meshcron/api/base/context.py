@@ -11,6 +11,7 @@ from meshcron.api.access.ping_limits import PingLimits
 from meshcron.api.access.revocations import Revocations
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.base.changes import Changes
+from meshcron.api.base.followers import Followers
 from meshcron.api.base.job_list import JobLists
 from meshcron.api.base.shared_answers import SharedAnswers
 from meshcron.domain.diagnosis import Diagnosis
@@ -74,6 +75,7 @@ class Context(Struct, frozen=True, kw_only=True):
     tokens: Tokens
     members: Members
     diagnose: Diagnose
+    followers: Followers = field(default_factory=Followers)
     receiver_tests: dict[tuple[str, str], Sequence[ReceiverTestResult]] = field(default_factory=dict)
     """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""
     forwarder: Forwarder | None = None

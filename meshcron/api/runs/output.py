@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+from contextlib import nullcontext
 from http import HTTPStatus
 from typing import Annotated, Any, ClassVar
 
@@ -75,14 +76,17 @@ class OutputHandler(Handler):
         if self.request.method == "HEAD":
             return
         is_forwarded = bool(self.auth_result.via)  # forwarding waits for the whole response, so it cannot stream
-        if as_events:
-            await self._send_events(name, found, first, follow=follow and not is_forwarded)
-        elif self.query.flag("piece") or (follow and is_forwarded):
+        if not as_events and (self.query.flag("piece") or (follow and is_forwarded)):
             self.set_header(OVER, "true" if first.ended else "false")
             self.set_header(OFFSET, str(first.next_offset))
             self.finish(first.data)
-        else:
-            await self._send_bytes(found, first, follow=follow)
+            return
+        follow = follow and not is_forwarded
+        with self.context.followers.admit() if follow and not first.ended else nullcontext():
+            if as_events:
+                await self._send_events(name, found, first, follow=follow)
+            else:
+                await self._send_bytes(found, first, follow=follow)
 
     async def _chunk(self, found: Execution, offset: int) -> OutputChunk:
         return await read_output(self.context.service, self.context.forwarder, found, offset, CHUNK_BYTES)

@@ -276,6 +276,14 @@ def test_following_output_resumes_at_the_last_offset_after_a_disconnect(scripted
     ]
 
 
+def test_following_output_polls_if_the_agent_has_too_many_streams(scripted_server: Any) -> None:
+    body = b'{"error": {"code": "no_events", "message": "no"}}'
+    head = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n"
+    server = scripted_server(head % len(body) + body, chunked(b"one\n"))
+    assert b"".join(Client(ApiAccess(server.url, "t")).output("a", "7-x", follow=True)) == b"one\n"
+    assert [request.split()[1].partition(b"&")[2] for request in server.received] == [b"follow=true", b"piece=true"]
+
+
 def test_following_output_resumes_at_the_new_port_of_a_restarted_agent(scripted_server: Any) -> None:
     """The agent returns on another port after a delay, and at first has no leader."""
     old = scripted_server(chunked(b"one\n", ended=False))
