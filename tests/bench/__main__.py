@@ -1,6 +1,7 @@
 """Measures speed and memory. Each figure is printed with its goal and with the limit of this machine.
 
 The agents are real. They listen on 127.0.0.1 or in their own network namespaces, and write to a temporary directory.
+`bench calls` times every route, page, command and script, and has its own options.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 import backing_up
 import both_ledgers
 import burst
+import calls
 import compare
 import crowd
 import cut
@@ -213,6 +215,8 @@ def ledgers(directory: Path) -> int:
 
 def main() -> int:
     """Run the chosen benchmarks. Returns 1 if a goal is missed."""
+    if sys.argv[1:2] == ["calls"]:
+        return calls.main(sys.argv[2:])
     chosen = arguments()
     if chosen.plot:
         print(ring.plot(chosen.plot))

@@ -56,6 +56,15 @@ def rss_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES
 
 
+def reset_peak_rss(pid: int) -> None:
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
+def peak_rss_bytes(pid: int) -> int:
+    """The highest resident memory since the start of a process, or since `reset_peak_rss`."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+
+
 def tree_pss_bytes(pid: int) -> int:
     """The memory of a process and all its descendants. A shared page is divided among the processes that map it."""
     kib = 0

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 
 from meshcron.domain.model import SECOND_US, Execution, History, Job, Status, execution_id
-from meshcron.formats.rows import ExecutionRow, JobRow, JobStateRow, Row
+from meshcron.formats.rows import ExecutionRow, JobRow, JobStateRow, Loaded, Row
 from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
@@ -69,10 +70,18 @@ def executions(uid: int, runs: int, wall_us: int) -> Iterator[ExecutionRow]:
         yield ExecutionRow(execution)
 
 
-def fill(directory: Path, count: int, runs: int = 0) -> None:
-    """Write `count` jobs into the data directory of a stopped agent."""
+@contextmanager
+def opened(directory: Path) -> Iterator[tuple[Store, Loaded]]:
+    """The store of a stopped agent, and its content."""
     store = Store(directory, machine_id())
-    store.open(lambda: store.identity)
+    loaded = store.open(lambda: store.identity)
+    try:
+        yield store, loaded
+    finally:
+        store.close()
+
+
+def write(store: Store, groups: Iterable[tuple[Row, ...]]) -> None:
     failures: list[BaseException] = []
     writer = Writer(
         store,
@@ -83,10 +92,15 @@ def fill(directory: Path, count: int, runs: int = 0) -> None:
         clock=time.monotonic,
     )
     writer.start()
-    jobs = rows(count, time.time_ns() // 1000, runs)
-    for group in range(1, count // GROUP + 1):
-        writer.submit(group, tuple(row for _ in range(GROUP) for row in next(jobs)))
+    for number, group in enumerate(groups, 1):
+        writer.submit(number, group)
     writer.close()
-    store.close()
     if failures:
         raise failures[0]
+
+
+def fill(directory: Path, count: int, runs: int = 0) -> None:
+    """Write `count` jobs into the data directory of a stopped agent."""
+    jobs = rows(count, time.time_ns() // 1000, runs)
+    with opened(directory) as (store, _):
+        write(store, (tuple(row for _ in range(GROUP) for row in next(jobs)) for _ in range(count // GROUP)))
