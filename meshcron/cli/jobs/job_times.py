@@ -11,10 +11,10 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import Job
 from meshcron.cli.jobs.typed_schedule import needs_zone, with_exact_time
-from meshcron.core.schedule.schedule import parse, zone_of
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.errors import MeshcronError
 from meshcron.text.times import in_zone
+lazy from meshcron.core.schedule.schedule import parse, zone_of
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 

@@ -16,7 +16,6 @@ from meshcron.cli.jobs.shell_paths import data_paths
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job
-from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import (
     DEFAULT_GRACE_US,
     HOST_TAG,
@@ -29,6 +28,7 @@ from meshcron.errors import InvalidSchedule
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations, invisible
 from meshcron.text.times import NEVER
+lazy from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 
 OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2>", "2>>", "&>", "2>&1", ">&2"})
 """Shell operators. They only take effect if the whole command is one argument."""
