@@ -1,10 +1,14 @@
 """Keeps a bug that concerns one job from affecting the other jobs.
 
 Only a running agent contains errors. Everywhere else they are raised, so that a bug fails the test that finds it.
+
+A row of a list, or the advice on a job, is computed through `attempt`. The cause goes to the `errors` of the request,
+and the response must show it. What has failed is left out or null, and never has a default.
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from types import TracebackType
 
 import structlog
@@ -37,14 +41,38 @@ def contain(error: Exception, job_name: str) -> str:
     return cause
 
 
+def not_shown(cause: str) -> str:
+    """The end of a sentence about something whose description has failed."""
+    return f"cannot be shown because of an internal error: {cause}"
+
+
+def attempt[*Arguments, Result](
+    errors: dict[str, str], job_name: str, describe: Callable[[*Arguments], Result], *arguments: *Arguments
+) -> Result | None:
+    """The result of a call that concerns one job. After an error it is None, and `errors` has the cause by job name.
+
+    `errors` belongs to one request, so a repaired job is shown normally at once.
+    """
+    try:
+        return describe(*arguments)
+    except UnknownJob:  # a job may be deleted at any time
+        raise
+    except Exception as error:  # noqa: BLE001 - it concerns only this job
+        errors.setdefault(job_name, contain(error, job_name))
+        return None
+
+
+async def attempt_async[Result](errors: dict[str, str], job_name: str, describing: Awaitable[Result]) -> Result | None:
+    """Like `attempt`, for a coroutine."""
+    with Contained(job_name, errors):
+        return await describing
+    return None
+
+
 class Contained:
-    """A block that describes one job. After an error in it, the code below the block continues with a fallback.
+    """Like `attempt`, for a whole page of one job. After an error, the code below the block shows the cause.
 
-        ticks = []
-        with Contained(job.name, errors):
-            ticks = upcoming(job)
-
-    `errors` gets the cause by the job's name. It belongs to one request, so a repaired job is shown normally at once.
+    Only work that has no response, such as a notification, may omit `errors`.
     """
 
     def __init__(self, job_name: str, errors: dict[str, str] | None = None) -> None:

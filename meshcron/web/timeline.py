@@ -7,7 +7,7 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import NamedTuple
 
-from meshcron.containment import Contained
+from meshcron.containment import attempt_async
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
@@ -100,12 +100,16 @@ class Timeline:
         window = self._window(shown)
         by_status = (list(alike) for _, alike in groupby(sorted(urgent, key=self._rank), self._rank))
         chosen = await self._choose([*by_status, in_range, jobs], recovered, EXPANDED_ROWS if expanded else ROWS)
+        rows = [
+            row
+            async for attributes in paced(chosen)
+            if self._exists(attributes)
+            and (row := await attempt_async(self._errors, attributes.job.name, self._row(attributes, window)))
+        ]
         return part(
             "timeline.html",
             self._times,
-            rows=[
-                await self._row(attributes, window) async for attributes in paced(chosen) if self._exists(attributes)
-            ],
+            rows=rows,
             job_count=len(jobs),
             ranges=RANGES,
             asked=asked,
@@ -190,11 +194,6 @@ class Timeline:
         return [jobs[at] for at in sorted(best)]
 
     async def _row(self, attributes: JobAttributes, window: Window) -> Row:
-        with Contained(attributes.job.name, self._errors):
-            return await self._drawn_row(attributes, window)
-        return Row(attributes.job.name, self._statuses[attributes.uid], 0, 0, 0, Markup(), is_pruned=False)
-
-    async def _drawn_row(self, attributes: JobAttributes, window: Window) -> Row:
         name, times, cache = attributes.job.name, self._times, self._job_cache.pictures
         found = await day_of(self._job_cache, attributes, window, times.now_us)
         own = {run.run_id for run in found.runs if run.run_id in self._stalled}

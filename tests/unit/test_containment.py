@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +15,9 @@ from meshcron.containment import INTERNAL_ERROR, contain
 from meshcron.errors import InvalidRequest, error_words
 
 ROOT = Path(__file__).parents[2]
+
+BOUNDARIES_MAX = 15
+"""Each boundary has its own way to show an error. A new row or piece of advice calls `attempt`, and needs none."""
 
 TESTS_WITH_AGENTS = f"""
 import pytest
@@ -74,6 +78,30 @@ def test_an_error_whose_text_varies_does_not_fill_the_log(monkeypatch: pytest.Mo
     with capture_logs() as lines:
         causes = [contain(ValueError(number), "backup") for number in range(5)]
     assert (len(lines), causes[-1]) == (3, "ValueError: 4")
+
+
+def boundaries() -> list[tuple[str, ast.Call]]:
+    """Each `Contained` block and each call of `contain`, with the path of its file in the package."""
+    sources = {
+        file.relative_to(ROOT / "meshcron").as_posix(): file.read_text() for file in ROOT.glob("meshcron/**/*.py")
+    }
+    return [
+        (path, node)
+        for path, source in sources.items()
+        if "containment" in source or path == "containment.py"
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] in {"Contained", "contain"}
+    ]
+
+
+def test_few_places_contain_an_error() -> None:
+    places = [f"{path}:{call.lineno}" for path, call in boundaries()]
+    assert 0 < len(places) <= BOUNDARIES_MAX, places
+
+
+def test_only_work_without_a_response_discards_the_cause() -> None:
+    silent = [path for path, call in boundaries() if len(call.args) + len(call.keywords) < 2]
+    assert sorted(silent) == ["daemon/services.py", "migrations/health.py", "runtime/notify/text.py"]
 
 
 @pytest.mark.expensive

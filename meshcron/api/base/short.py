@@ -100,8 +100,10 @@ def _warnings(shown: Json) -> list[str]:
     return [f"warning: {_joined(text)}" for text in shown.get("warnings", ())]
 
 
-def _time(instant: str) -> str:
-    """A time without the fraction of its second."""
+def _time(instant: str | None) -> str:
+    """A time without the fraction of its second. None is unknown."""
+    if instant is None:
+        return "?"
     return EMPTY if instant == NEVER else re.sub(r"\.\d+", "", instant)
 
 

@@ -10,7 +10,7 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.containment import Contained
+from meshcron.containment import attempt
 from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import EtcdHealth
@@ -168,19 +168,22 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
 
     statuses = lists.statuses()
 
+    def add_runs(name: str) -> None:
+        for view in service.jobs([name]):
+            _add_job(metrics, view, service.cluster.run_counts(view.uid))
+            if view.job.standalone:
+                silent = sum(holder.is_silent for holder in service.catalog.holders.of(view.uid))
+                metrics.add("job_unreported_machines", silent, label("job_name", name))
+
     def add_job(name: str) -> None:
-        with Contained(name, statuses.errors):
-            for view in service.jobs([name]):
-                _add_job(metrics, view, service.cluster.run_counts(view.uid))
-                if view.job.standalone:
-                    silent = sum(holder.is_silent for holder in service.catalog.holders.of(view.uid))
-                    metrics.add("job_unreported_machines", silent, label("job_name", name))
+        attempt(statuses.errors, name, add_runs, name)
         if attrs := service.catalog.named(name):
             status = statuses.of(attrs)
             labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
             metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
             has_failed = not attrs.job.disabled and any(problem.status in FAILURES for problem in status.problems)
-            metrics.add("job_failed", int(has_failed), label("job_name", name))
+            if status.is_known:
+                metrics.add("job_failed", int(has_failed), label("job_name", name))
             if status.warning_code is not None and not attrs.job.disabled:
                 metrics.add("job_warning_exit_code", status.warning_code, label("job_name", name))
 

@@ -9,6 +9,7 @@ from typing import Annotated, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import PAGE, Parameter
+from meshcron.containment import attempt
 from meshcron.domain.model import Job
 from meshcron.pacing import paced
 from meshcron.service.advice.engine_exec import needs_project
@@ -42,9 +43,7 @@ class AdviceHandler(Handler):
         return await _listed(self, jobs, review.of_stored)
 
     def _needs_project(self, job: Job) -> bool:
-        with self.contained(job.name):
-            return needs_project(job)
-        return False
+        return bool(attempt(self.job_errors, job.name, needs_project, job))
 
 
 class ContainerAdviceHandler(Handler):
@@ -64,10 +63,13 @@ class ContainerAdviceHandler(Handler):
 
 
 async def _listed(handler: Handler, jobs: Sequence[Job], advise: Callable[[Job], list[Advice]]) -> Listing[AdviceJson]:
+
+    def rows_of(job: Job) -> list[AdviceJson]:
+        return [advice_json(job, advice, "command") for advice in advise(job)]
+
     rows: list[AdviceJson] = []
     async for job in paced(jobs):
-        with handler.contained(job.name):
-            rows += [advice_json(job, advice, "command") for advice in advise(job)]
+        rows += attempt(handler.job_errors, job.name, rows_of, job) or ()
         if cause := handler.job_errors.get(job.name):
             rows.append({"job": job.name, "field": "", "level": "warning", "text": not_checked(cause), "remedy": ""})
     return handler.table(rows)

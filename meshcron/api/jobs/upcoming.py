@@ -9,6 +9,7 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TAGS, Parameter
+from meshcron.containment import attempt
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import lowest_count
 from meshcron.pacing import paced
@@ -53,17 +54,22 @@ class UpcomingHandler(Handler):
         page = query.page({"at"})
         fields.whole(0, START_MAX)(page.start, "_start")
         most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
-        ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
-        usual_ms: dict[str, int] = {}
+        ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most, errors=self.job_errors)
+        usual: dict[str, int | None] = {}
         async for name in paced({tick.name for tick in ticks[page.start :]}):
-            if attrs := self.context.service.catalog.named(name):
-                with self.contained(name):
-                    usual_ms[name] = usual_us(job_cache.runs(attrs, now_us)) // 1000
-        rows: list[JobTickJson] = [
-            {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms.get(tick.name, 0)}
-            for tick in ticks[page.start :]
-        ]
+            usual[name] = attempt(self.job_errors, name, self._usual_ms, name, now_us)
+        rows: list[JobTickJson] = []
+        for tick in ticks[page.start :]:
+            rows.append({"job": tick.name, "at": instant_text(tick.at_us)})
+            if (usual_ms := usual[tick.name]) is not None:
+                rows[-1]["usual_ms"] = usual_ms
+            if cause := self.job_errors.get(tick.name):
+                rows[-1]["error"] = cause
         return Listing([rows])
+
+    def _usual_ms(self, name: str, now_us: int) -> int:
+        attrs = self.context.service.catalog.named(name)  # it may have been deleted meanwhile
+        return usual_us(self.context.job_cache.runs(attrs, now_us)) // 1000 if attrs else 0
 
 
 class MatchHandler(Handler):

@@ -30,7 +30,11 @@ UNTIL = Parameter("until", Time)
 STEP = Parameter("step", Annotated[Duration, about("The length of one interval.")])
 
 
-class Outcomes(TypedDict):
+class CountErrors(TypedDict, total=False):
+    errors: Annotated[dict[str, str], about("By job, an internal error that leaves its recovery unknown.")]
+
+
+class Outcomes(CountErrors):
     success: int
     failed: int
     mended: Annotated[int, about("Failures from which the job has recovered.")]
@@ -53,12 +57,15 @@ class CountsHandler(Handler):
 
 def outcomes(counts: Sequence[Count]) -> Outcomes:
     """The sums of several intervals."""
-    return {
+    sums: Outcomes = {
         "success": sum(count.success for count in counts),
         "failed": sum(count.failed for count in counts),
         "mended": sum(count.resolved for count in counts),
         "skipped": sum(count.skipped for count in counts),
     }
+    if errors := {name: cause for count in counts for name, cause in count.errors.items()}:
+        sums["errors"] = errors
+    return sums
 
 
 def _parse_query(query: Query, now_us: int) -> tuple[Window, int]:

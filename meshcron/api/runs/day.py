@@ -8,6 +8,7 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TOTAL_COUNT, Parameter
+from meshcron.containment import attempt_async
 from meshcron.domain.constants import DAY_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
@@ -41,8 +42,8 @@ class MarkJson(From):
 
 class JobDayJson(TypedDict):
     job: str
-    marks: list[MarkJson]
-    next: list[Time]
+    marks: list[MarkJson] | None
+    next: list[Time] | None
     kept_from: NotRequired[Annotated[Time, about("Of older runs, the history has at most some failures.")]]
     error: NotRequired[Annotated[str, about("The cause, if an internal error keeps the row from being shown.")]]
 
@@ -70,9 +71,12 @@ class DayHandler(Handler):
 
     async def _contained_row(self, attrs: JobAttributes, window: Window, now_us: int) -> JobDayJson:
         name = attrs.job.name
-        with self.contained(name):
+
+        async def row() -> JobDayJson:
             return _row(name, await day_of(self.context.job_cache, attrs, window, now_us), now_us)
-        return {"job": name, "marks": [], "next": [], "error": self.job_errors[name]}
+
+        shown = await attempt_async(self.job_errors, name, row())
+        return shown or {"job": name, "marks": None, "next": None, "error": self.job_errors[name]}
 
 
 def _parse_query(query: Query, now_us: int) -> Window:

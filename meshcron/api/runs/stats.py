@@ -116,7 +116,9 @@ class HealthStatsHandler(Handler):
                 if job_status.warning_code is not None and (is_ok or job_status.status == "ok"):
                     codes.append({"name": attrs.job.name, "warning_exit_code": job_status.warning_code})
         warnings.sort(key=lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status)))
-        groups = await job_cache.groups.of(warnings)
+        groups = await job_cache.groups.of(warnings, statuses.errors)
+        if statuses.errors:
+            warnings = [(attrs, statuses.of(attrs)) for attrs, _ in warnings]
         in_groups = {name for group in groups for name in group.jobs}
         return {
             "total": sum(counts.values()),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+from meshcron.containment import Contained
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import shortlist
@@ -33,6 +34,15 @@ async def wait_for_delivery(
     """
     if not service.catalog.holders.by_job:
         return []
+    errors: dict[str, str] = {}
+    with Contained("", errors):  # the change is stored, so its request must not fail
+        return await _wait(service, uids, stops=stops, tag=tag)
+    return [
+        f"the machines of standalone jobs were not checked for the change because of an internal error: {errors['']}"
+    ]
+
+
+async def _wait(service: Service, uids: Collection[int], *, stops: bool, tag: str) -> list[str]:
     clock = asyncio.get_running_loop().time
     deadline = clock() + WAIT_US / SECOND_US
     while (behind := _behind(service, uids, tag)) and clock() < deadline:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from meshcron.cache import Cache
-from meshcron.containment import Contained
+from meshcron.containment import attempt
 from meshcron.domain.excerpts import last_line
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Execution
@@ -43,18 +43,21 @@ class FailureGroups:
         self._service = service
         self._known: Cache[int, FailedJob] = Cache(KNOWN_MAX)
 
-    async def of(self, jobs: Iterable[tuple[JobAttributes, JobStatus]]) -> list[Group[FailedJob]]:
+    async def of(
+        self, jobs: Iterable[tuple[JobAttributes, JobStatus]], errors: dict[str, str]
+    ) -> list[Group[FailedJob]]:
         """The groups among these jobs, largest first."""
-        return groups_of(await self.failed(jobs))
+        return groups_of(await self.failed(jobs, errors))
 
-    async def failed(self, jobs: Iterable[tuple[JobAttributes, JobStatus]]) -> list[FailedJob]:
-        """Those of these jobs whose status is `failed`. A job whose failure cannot be read is in no group."""
+    async def failed(self, jobs: Iterable[tuple[JobAttributes, JobStatus]], errors: dict[str, str]) -> list[FailedJob]:
+        """Those of these jobs whose status is `failed`. A job whose failure cannot be read is in `errors` instead."""
         failed, on_disk = [], self._service.tables.applied_index()
         async for attrs, status in paced(pair for pair in jobs if pair[1].status == "failed" and not pair[1].error):
             version = attrs.job, status.problems, status.problems[0].index <= on_disk
-            known = self._known.get(attrs.uid, version)
-            with Contained(attrs.job.name):
-                failed.append(known or self._known.put(attrs.uid, version, self._read(attrs, status)))
+            if known := self._known.get(attrs.uid, version):
+                failed.append(known)
+            elif failed_job := attempt(errors, attrs.job.name, self._read, attrs, status):
+                failed.append(self._known.put(attrs.uid, version, failed_job))
         return failed
 
     def _read(self, attrs: JobAttributes, status: JobStatus) -> FailedJob:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from meshcron.containment import Contained
+from meshcron.containment import attempt, not_shown
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.notices import NAMES_MAX, Message
 from meshcron.service.health.status import JobStatus, Statuses
@@ -24,18 +24,18 @@ def with_statuses(service: Service, message: Message, time: Callable[[int], str]
     uids = {uid for uid in records if any(record.problems or record.overdue for record in records[uid].values())}
     uids.update(catalog.health.suspensions)
     jobs = filter(None, (catalog.named(service.job_name(uid)) for uid in uids))
-    found = [
+    troubled = [
         (WORDS.index(status.status), attrs.job.name, status)
         for attrs in jobs
         if message.receiver in notified_receivers(attrs.job, receivers)
         and (status := statuses.of(attrs)).needs_attention
     ]
-    found.sort(key=lambda item: item[:2])
-    lines = tuple(_line(name, status, time) for _, name, status in found[:NAMES_MAX])
-    return replace(message, attention=lines, attention_count=len(found))
+    troubled.sort(key=lambda item: item[:2])
+    lines = tuple(_line(name, status, time) for _, name, status in troubled[:NAMES_MAX])
+    return replace(message, attention=lines, attention_count=len(troubled))
 
 
 def _line(name: str, status: JobStatus, time: Callable[[int], str]) -> str:
-    with Contained(name):
-        return f"{name}: {status.reason(time)}"
-    return f"{name}: {status.status}"
+    errors: dict[str, str] = {}
+    reason = attempt(errors, name, status.reason, time)
+    return f"{name}: {reason or f'{status.status}. Its details {not_shown(errors[name])}.'}"

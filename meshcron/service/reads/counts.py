@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from meshcron.containment import Contained
+from meshcron.containment import attempt
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
 from meshcron.domain.results import FAILURES
@@ -36,6 +36,8 @@ class Count(Struct, frozen=True, kw_only=True):
     resolved: int
     """Failed runs of jobs that have recovered."""
     skipped: int
+    errors: Mapping[str, str] = {}
+    """The cause for each job whose recovery is unknown after an error, by name. Its failures are in `failed`."""
 
 
 class Counting:
@@ -46,8 +48,11 @@ class Counting:
         self._last_runs = last_runs
         self._window = window
         self._step_us = step_us
-        self._resolved_us: dict[int, int] = {}
-        """Cache: job uid -> the time before which its failures are resolved."""
+        self._errors: dict[str, str] = {}
+        self._uncertain: dict[int, dict[str, str]] = {}
+        """The `errors` of each interval, by its start."""
+        self._resolved_us: dict[int, int | None] = {}
+        """Cache: job uid -> the time before which its failures are resolved; None = unknown."""
 
     async def count(self) -> list[Count]:
         """Counts each interval. Intervals begin at multiples of `step_us`, so the first may begin before the window."""
@@ -55,16 +60,24 @@ class Counting:
         unfinished = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
         starts = range(self._window.from_us // step_us * step_us, self._window.to_us, step_us)
         totals = {from_us: Counter[str]() for from_us in starts}
-        async for from_us, counted in paced((start, counts) for start in starts for counts in self._read(start)):
+        async for from_us, counted in paced((start, part) for start in starts for part in self._read(start)):
             totals[from_us].update(counted)
-        found = []
+        counts = []
         for from_us, sums in totals.items():
             failed, resolved, skipped = sums["failed"], sums["resolved"], sums["skipped"]
             good = sums["due"] - failed - resolved - skipped - sums["killed"] - unfinished[from_us]
-            found.append(
-                Count(from_us=from_us, success=max(0, good), failed=failed, resolved=resolved, skipped=skipped)
+            errors = self._uncertain.get(from_us, {})
+            counts.append(
+                Count(
+                    from_us=from_us,
+                    success=max(0, good),
+                    failed=failed,
+                    resolved=resolved,
+                    skipped=skipped,
+                    errors=errors,
+                )
             )
-        return found
+        return counts
 
     def _read(self, from_us: int) -> Iterator[Mapping[str, int]]:
         """Yields the partial counts of one interval, one database query at a time.
@@ -80,18 +93,23 @@ class Counting:
                 for offset in itertools.count(0, PAGE_ROWS):
                     ended = self._service.tables.failed_executions(status, since_us, until_us, offset, PAGE_ROWS)
                     if ended:
-                        yield Counter(self._word(status, uid, finished_us) for uid, finished_us in ended)
+                        yield Counter(self._word(from_us, status, uid, finished_us) for uid, finished_us in ended)
                     if len(ended) < PAGE_ROWS:
                         break
 
-    def _word(self, status: Status, uid: int, finished_us: int) -> str:
+    def _word(self, from_us: int, status: Status, uid: int, finished_us: int) -> str:
         if status not in FAILURES:
             return str(status)
         if uid not in self._resolved_us:
-            self._resolved_us[uid] = 0
             name = self._service.job_name(uid)
-            attrs = self._service.catalog.named(name)
-            with Contained(name):
-                if attrs and not self._last_runs.failing_machines(attrs):
-                    self._resolved_us[uid] = self._last_runs.resolved_us(attrs)
-        return "resolved" if self._resolved_us[uid] > finished_us > 0 else "failed"
+            self._resolved_us[uid] = attempt(self._errors, name, self._recovery_us, name)
+        if (resolved_us := self._resolved_us[uid]) is None:
+            name = self._service.job_name(uid)
+            self._uncertain.setdefault(from_us, {})[name] = self._errors.get(name, "")
+            return "failed"
+        return "resolved" if resolved_us > finished_us > 0 else "failed"
+
+    def _recovery_us(self, name: str) -> int:
+        """The time before which the failures of a job are resolved; 0 = none is."""
+        attrs = self._service.catalog.named(name)
+        return self._last_runs.resolved_us(attrs) if attrs and not self._last_runs.failing_machines(attrs) else 0

@@ -35,12 +35,12 @@ class ExecutionJson(TypedDict):
     signal: int | None
     output: Annotated[str, about("Lists show only the last 4 KiB.")]
     output_truncated: bool
-    scheduled_at: Time
-    scheduled_until: Annotated[Time, about("The last of several skipped ticks.")]
+    scheduled_at: Annotated[Time | None, about("null only after an internal error, which the reason names.")]
+    scheduled_until: Annotated[Time | None, about("The last of several skipped ticks.")]
     count: Annotated[int, about("The number of ticks that this record covers. 0 means more than 100.")]
     started_at: Time
     finished_at: Time
-    lateness_ms: int
+    lateness_ms: int | None
     duration_ms: int
     warning_exit_code: NotRequired[Annotated[int, about("Set for a success with a warning.")]]
     as_of: NotRequired[Annotated[Time, about("Its MESHCRON_SCHEDULED_AT, if it runs for a past time.")]]
@@ -57,6 +57,7 @@ class TickJson(TypedDict):
 class JobTickJson(TickJson):
     job: str
     usual_ms: NotRequired[int]
+    error: NotRequired[Annotated[str, about("An internal error. Later runs of the job may be missing.")]]
 
 
 def execution_status(found: Execution) -> str:

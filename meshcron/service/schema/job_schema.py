@@ -135,10 +135,10 @@ class JobHealthJson(TypedDict):
     reason_parts: NotRequired[Annotated[Sequence[str], about("The reason as text and RFC 3339 times, alternately.")]]
     needs_attention: Annotated[bool, about("The job has a problem that nobody has acknowledged.")]
     warning: Annotated[bool, about("The job needs attention, cannot run, or waits for something other than sleep.")]
-    result: Annotated[str, about("The worst last result among the job's machines. Empty before the first run.")]
-    running: bool
+    result: Annotated[str | None, about("The worst last result among the job's machines. Empty before the first run.")]
+    running: bool | None
     note: Annotated[str, about("What keeps the job from running, in a few words.")]
-    asleep: Annotated[Sequence[str], about("The job's machines that are offline and have sometimes_offline.")]
+    asleep: Annotated[Sequence[str] | None, about("The job's machines that are offline and have sometimes_offline.")]
     overdue_since: NotRequired[Time]
     warning_exit_code: NotRequired[Annotated[int, about("Set if the last success on a machine had a warning.")]]
 
@@ -158,12 +158,13 @@ class JobStateJson(TypedDict):
     last_success: Time
     last_error: Time
     status: Annotated[str, about("running, or the status of the last execution. Empty before the first run.")]
-    skip_reason: Annotated[str, about("Why the last scheduled run did not start on any machine.")]
-    wait_reason: Annotated[str, about("Why a run that is due has not started.")]
-    waits_for: Annotated[Sequence[str], about("Offline machines that will catch up on a missed run.")]
-    last_run: LastRunJson
-    next: Time
+    skip_reason: Annotated[str | None, about("Why the last scheduled run did not start on any machine.")]
+    wait_reason: Annotated[str | None, about("Why a run that is due has not started.")]
+    waits_for: Annotated[Sequence[str] | None, about("Offline machines that will catch up on a missed run.")]
+    last_run: LastRunJson | None
+    next: Time | None
     dependent_jobs: Sequence[str]
+    error: NotRequired[Annotated[str, about("An internal error. Each value that could not be computed is null.")]]
     pairing: NotRequired[Annotated[str, about("Which runs of several parents start the job. Not in lists.")]]
     health: NotRequired[Annotated[JobHealthJson, about("May be absent in the response to a write.")]]
     missed: NotRequired[MissedJson]

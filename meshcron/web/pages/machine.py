@@ -9,6 +9,7 @@ from typing import ClassVar, NamedTuple
 
 from msgspec import MsgspecError, json
 
+from meshcron.containment import attempt
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Job
 from meshcron.domain.reasons import shortlist
@@ -79,8 +80,9 @@ class MachinePage(Page):
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
             jobs=[
-                self._job(job_attributes, name, statuses, notes, now_us)
-                async for job_attributes in paced(matching[:JOBS_SHOWN])
+                row
+                async for listed in paced(matching[:JOBS_SHOWN])
+                if (row := attempt(self.job_errors, listed.job.name, self._job, listed, name, statuses, notes, now_us))
             ],
             offline_ids=service.offline(),
             job_count=len(matching),
@@ -175,19 +177,12 @@ class MachinePage(Page):
         self, attributes: JobAttributes, machine: str, statuses: Statuses, notes: MachineNotes, now_us: int
     ) -> MachineJob:
         job, job_cache = attributes.job, self.job_cache
-        with self.contained(job.name):
-            filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us, "live": True}
-            newest = self.context.service.history(filters=filters, limit=1)
-            last = (
-                job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
-            )
-            note = next(
-                (note for note in notes.of(attributes.uid) if note.machine == machine and note.kind in NOTED), None
-            )
-            schedule = schedule_words(job_cache.ahead(job, 0).words, job)
-            return MachineJob(job, statuses.compute(attributes), schedule, where.wanted(job), last, note)
-        statuses.errors |= self.job_errors
-        return MachineJob(job, statuses.of(attributes), job.schedule, where.wanted(job), None, None)
+        filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us, "live": True}
+        newest = self.context.service.history(filters=filters, limit=1)
+        last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
+        note = next((note for note in notes.of(attributes.uid) if note.machine == machine and note.kind in NOTED), None)
+        schedule = schedule_words(job_cache.ahead(job, 0).words, job)
+        return MachineJob(job, statuses.compute(attributes), schedule, where.wanted(job), last, note)
 
 
 def _tag_changes(typed: str) -> dict[str, str | None]:

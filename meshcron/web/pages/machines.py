@@ -7,6 +7,7 @@ from itertools import groupby
 from math import cos, pi, sin
 from typing import ClassVar
 
+from meshcron.containment import attempt
 from meshcron.domain.constants import DAY_US, MINUTE_US
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
@@ -140,13 +141,17 @@ class MachinesPage(Page):
             )
             if not is_long and all(execution.status not in MARKED for execution in executions):
                 continue
-            with self.contained(name):
-                if any(execution.id not in newest for execution in executions) and self._is_retried(name):
-                    executions = self.job_cache.whole_run(executions, machine)
-                run = run_of(executions, now_us)
-                if is_long or run.status in MARKED:
-                    runs.append(self.job_cache.resolved(run, name))
+            is_partial = any(execution.id not in newest for execution in executions)
+            run = attempt(self.job_errors, name, self._run, name, executions, machine if is_partial else "", now_us)
+            if run and (is_long or run.status in MARKED):
+                runs.append(run)
         return runs
+
+    def _run(self, name: str, executions: Sequence[Execution], machine: str, now_us: int) -> RunSummary:
+        """The run of these executions. With `machine`, they may be only some of its attempts there."""
+        if machine and self._is_retried(name):
+            executions = self.job_cache.whole_run(executions, machine)
+        return self.job_cache.resolved(run_of(executions, now_us), name)
 
     def _is_retried(self, name: str) -> bool:
         facts = self.context.service.catalog.named(name)

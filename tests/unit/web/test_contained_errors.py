@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import re
 
 import pytest
 from msgspec.structs import replace
@@ -21,10 +22,14 @@ SCHEDULE = "service/job_cache.py:JobCache._explained"
 RUNS = "service/job_cache.py:JobCache.runs"
 STATUS = "service/health/status.py:Statuses.compute"
 HOLDS = "service/health/holds.py:Holds.of"
+STATE = "service/service.py:Service.job_status"
 NEXT = "service/service.py:Service.coming"
 JSON = "service/schema/views.py:job"
 DEFINITION = "service/schema/views.py:definition"
 ADVICE = "service/advice/review.py:Review.of_write"
+
+COMPUTED_KEYS = ("skip_reason", "wait_reason", "waits_for", "last_run", "next")
+"""The keys of a job that are null after any error."""
 
 NOT_SHOWN = f"cannot be shown because of an internal error: {CAUSE}"
 NOT_CHECKED = f"the job was not checked for likely mistakes because of an internal error: {CAUSE}"
@@ -83,9 +88,8 @@ def health(api, path="/v1/jobs"):
     "function",
     [
         *(SCHEDULE, RUNS, STATUS, NEXT, JSON),
-        "service/job_cache.py:JobCache._may_have_problem",
         "service/last_run.py:LastRuns.failing_machines",
-        "service/service.py:Service.job_status",
+        STATE,
     ],
 )
 def test_every_list_and_page_loads(api, cluster, uid, function, has_failed):
@@ -107,22 +111,90 @@ def test_a_listed_job_needs_attention_until_the_error_ends(api, uid, function):
     assert (shown["status"], shown["needs_attention"], shown["reason"]) == ("unrunnable", True, f"The job {NOT_SHOWN}.")
     repaired, unchanged = api("GET", "/v1/jobs").json
     assert (repaired["health"]["status"], unchanged) == ("ok", other)
-    assert marked.keys() == repaired.keys()
-    assert {key for key in marked if marked[key] != repaired[key]} <= {"health", "next", "last_run", "executor_config"}
+    changed = {key: marked[key] for key in marked if key != "health" and marked[key] != repaired.get(key)}
+    assert changed == {"error": f"the job {NOT_SHOWN}"} | dict.fromkeys(COMPUTED_KEYS)
 
 
-def test_a_list_with_recent_runs_keeps_its_keys(api, uid):
+@pytest.mark.parametrize(
+    ("function", "key"),
+    [
+        ("service/schema/views.py:executor_config", "executor_config"),
+        ("service/job_metadata.py:own_metadata", "metadata"),
+    ],
+)
+def test_a_field_that_fails_is_null_and_the_job_cannot_be_sent_back(api, cluster, function, key):
+    path = f"/v1/jobs/{MARKED}"
+    assert api("PATCH", path, {"metadata": {"team": "db"}}).status == 200
+    whole, stored = api("GET", path).json, cluster.views[MARKED].job
+    with failing(function):
+        shown = api("GET", path).json
+    assert {name for name in whole if shown[name] is None and whole[name] is not None} == {key, *COMPUTED_KEYS}
+    assert (api("PUT", path, shown).status, cluster.views[MARKED].job) == (400, stored)
+
+
+def test_a_list_omits_the_recent_runs_that_fail(api, uid):
     with failing(RUNS, uid):
         marked, other = api("GET", "/v1/jobs?recent=3").json
-    assert (marked["words"], marked["recent"], marked["health"]["status"]) == ("@daily", [], "unrunnable")
-    assert (marked.keys(), len(other["recent"])) == (other.keys(), 2)
+    assert (other.keys() - marked.keys(), marked["error"]) == ({"words", "usual_ms", "recent"}, f"the job {NOT_SHOWN}")
+    assert len(other["recent"]) == 2
 
 
-@pytest.mark.parametrize("function", [HOLDS, NEXT])
-def test_a_failure_of_the_job_stays_visible(api, cluster, uid, function):
+@pytest.mark.parametrize(
+    ("function", "query", "others"),
+    [
+        (STATE, "status=failed", []),
+        (STATE, "state=success", ["other"]),
+        (STATE, "_sort=status", ["other"]),
+        (STATE, "_sort=status&_order=DESC", ["other"]),
+        (STATUS, "health=failed", []),
+        (STATUS, "health_includes=paused", []),
+        (STATUS, "asleep=true", []),
+    ],
+)
+def test_a_job_whose_filter_or_sort_key_fails_is_listed_last_with_the_cause(api, uid, function, query, others):
+    with failing(function, uid):
+        listed = [(job["name"], job.get("error")) for job in api("GET", f"/v1/jobs?{query}").json]
+        assert api("GET", f"/v1/jobs?{query}&id=other&metadata[team]=db").json == []
+    assert listed == [*((name, None) for name in others), (MARKED, f"the job {NOT_SHOWN}")]
+
+
+@pytest.mark.parametrize(("function", "query"), [(SCHEDULE, "q=midnight"), (STATUS, "status=failed")])
+def test_a_filter_of_the_jobs_page_does_not_hide_a_job_for_which_it_fails(admin, uid, function, query):
+    with failing(function, uid):
+        shown = words(page(admin, f"/ui/jobs?{query}"))
+    assert re.search(rf"{MARKED} @daily cannot be shown internal error: {CAUSE} .* \? \? \?", shown)
+
+
+def test_a_status_that_fails_has_no_result(api, cluster, uid):
+    cluster.add_execution(MARKED, Status.FAILED, exit_code=1)
+    with failing(HOLDS, uid):
+        shown, metrics = health(api)[MARKED], api("GET", "/metrics").body.decode()
+    assert (shown["status"], shown["needs_attention"], shown["result"], shown["running"]) == (
+        "unrunnable",
+        True,
+        None,
+        None,
+    )
+    assert re.findall(r"^meshcron_job_failed.*", metrics, re.MULTILINE) == ['meshcron_job_failed{job_name="other"} 0']
+
+
+def test_the_counts_name_a_job_whose_recovery_is_unknown(api, admin, uid):
+    with failing("service/last_run.py:LastRuns.resolved_us", uid):
+        today, history = api("GET", "/v1/stats").json["today"], words(page(admin, "/ui/history?job=other"))
+    assert (today["failed"], today["mended"], today["errors"]) == (1, 1, {MARKED: CAUSE})
+    assert f"Some details of {MARKED} {NOT_SHOWN}." in history
+
+
+def test_an_upcoming_run_has_the_cause_in_place_of_its_duration(api, uid):
+    with failing(RUNS, uid):
+        rows = {row.pop("job"): row for row in api("GET", "/v1/upcoming?hours=48").json}
+    assert (rows[MARKED].keys(), rows["other"].keys()) == ({"at", "error"}, {"at", "usual_ms"})
+
+
+def test_a_failure_of_the_job_stays_visible(api, cluster, uid):
     cluster.add_execution(MARKED, Status.FAILED, exit_code=1)
     reason = health(api)[MARKED]["reason"]
-    with failing(function, uid):
+    with failing(NEXT, uid):
         shown, metrics = health(api)[MARKED], api("GET", "/metrics").body.decode()
     assert (shown["status"], shown["reason"]) == ("failed", f"{reason} Its details {NOT_SHOWN}.")
     assert f'meshcron_job_failed{{job_name="{MARKED}"}} 1\n' in metrics
@@ -133,7 +205,7 @@ def test_the_metrics_and_the_day_show_the_error(api, uid):
         metrics = api("GET", "/metrics").body.decode()
     assert f'meshcron_job_status{{job_name="{MARKED}",status="unrunnable",needs_attention="true"}} 1\n' in metrics
     with failing(RUNS, uid):
-        assert {"job": MARKED, "marks": [], "next": [], "error": CAUSE} in api("GET", "/v1/day").json
+        assert {"job": MARKED, "marks": None, "next": None, "error": CAUSE} in api("GET", "/v1/day").json
 
 
 def test_an_execution_keeps_its_row(api, cluster, monkeypatch):
@@ -145,7 +217,7 @@ def test_an_execution_keeps_its_row(api, cluster, monkeypatch):
     run_id = cluster.add_execution(MARKED, Status.KILLED, env={"A": "b"}).run_id
     newest, *others = api("GET", "/v1/history").json
     assert (newest["run_id"], newest["status"], newest["reason"]) == (run_id, "killed", f"its details {NOT_SHOWN}")
-    assert len(others) == 4
+    assert (newest["scheduled_at"], newest["lateness_ms"], len(others)) == (None, None, 4)
 
 
 @pytest.mark.parametrize("function", [SCHEDULE, RUNS, STATUS])
@@ -222,6 +294,18 @@ def test_a_write_succeeds_if_its_response_cannot_be_described(api, uid, method, 
     with failing(JSON, uid):
         response = api(method, f"/v1/jobs/{MARKED}{path}")
     assert (response.status // 100, response.json["name"]) == (2, MARKED)
+    assert response.json["warnings"][-1] == f"the job {NOT_SHOWN}"
+
+
+@pytest.mark.parametrize(("method", "path"), [("POST", "/toggle"), ("PATCH", ""), ("DELETE", "")])
+def test_a_write_succeeds_if_the_wait_for_its_machines_fails(api, cluster, monkeypatch, method, path):
+    def behind(*_):
+        raise RuntimeError("injected")
+
+    cluster.add_holder(MARKED, "agent1")
+    monkeypatch.setattr("meshcron.service.actions.delivery._behind", behind)
+    response = api(method, f"/v1/jobs/{MARKED}{path}", {"retries": 1} if method == "PATCH" else None)
+    assert (response.status, response.json["warnings"][-1].endswith(CAUSE)) == (200, True)
 
 
 def test_the_form_saves_with_a_warning_if_its_advice_fails(admin, cluster):

@@ -79,8 +79,8 @@ class Lister:
         """List jobs, check the result, and return the names of those that did not come from the cache."""
         names = names or self.service.job_names()
         with patch.object(views, "job", wraps=views.job) as render:
-            listed = views.encode(list(self.lists.encoded(names)))
-        assert listed == views.encode(list(self.lists.rendered(names)))
+            listed = views.encode(list(self.lists.encoded(names, {})))
+        assert listed == views.encode(list(self.lists.rendered(names, {})))
         assert self.cache._bytes == sum(job.size for job in self.cache._by_name.values()) <= encoded_jobs.BYTES_MAX
         return "".join(call.args[0].job.name for call in render.call_args_list)
 
@@ -123,7 +123,7 @@ def test_any_list_removes_the_deleted_jobs_from_the_cache():
 
 def test_a_run_that_is_skipped_while_a_list_pauses_is_shown_with_its_reason():
     lister = Lister("ab")
-    items = lister.lists.encoded(["a", "b"])
+    items = lister.lists.encoded(["a", "b"], {})
     next(items)
     lister.cluster.add_execution("b", status=Status.SKIPPED, reason="paused")
     assert json.loads(views.encode(next(items)))["skip_reason"] == "paused"

@@ -31,7 +31,7 @@ def chosen(cluster: FakeCluster, **query: str | list[str]) -> tuple[Sequence[str
     }
     return asyncio.run(
         JobLists(cluster.service(), LastRuns(cluster.service()), lambda: cluster.monotonic_seconds, int).choose(
-            Query(arguments)
+            Query(arguments), {}
         )
     )
 
@@ -156,7 +156,7 @@ def test_sorting_many_jobs_does_not_block_the_event_loop() -> None:
     async def both() -> None:
         counting = asyncio.get_running_loop().create_task(count_turns())
         await JobLists(cluster.service(), LastRuns(cluster.service()), time.monotonic, int).choose(
-            Query({"_sort": [b"retries"]})
+            Query({"_sort": [b"retries"]}), {}
         )
         counting.cancel()
 
@@ -191,7 +191,7 @@ def test_concurrent_requests_for_a_large_job_list_share_one_cached_result(monkey
         nonlocal scans
         scans = 0
         query = {"_sort": [b"retries"], "_order": [b"DESC"], "_start": [b"%d" % start], "_end": [b"%d" % (start + 2)]}
-        found = await asyncio.gather(*(lists.choose(Query(query)) for _ in range(readers)))
+        found = await asyncio.gather(*(lists.choose(Query(query), {}) for _ in range(readers)))
         return found, scans - readers
 
     async def scenario() -> None:
