@@ -9,6 +9,8 @@ import shlex
 import sys
 from pathlib import Path
 
+from meshcron.errors import Diagnostic
+
 CHECKOUT_ENVIRONMENT = Path("/opt/meshcron")
 """The virtual environment of an installation from a checkout."""
 
@@ -40,11 +42,11 @@ def remedy() -> str:
     return 'reinstall meshcron with the tool that installed it, such as pipx or uv, then run "sudo meshcron install"'
 
 
-def warning() -> str:
-    """The request to reinstall, with its command; "" on the system's Python."""
+def warning() -> Diagnostic:
+    """The request to reinstall, with its command. There is none on the system's Python."""
     if not in_use():
-        return ""
-    return (
-        f"the system's Python {VERSION} was replaced, so the agent runs on a spare copy that gets no security updates. "
-        f"Try: {remedy()}"
+        return Diagnostic()
+    return Diagnostic(
+        f"the system's Python {VERSION} was replaced, so the agent runs on a spare copy that gets no security updates",
+        remedy(),
     )

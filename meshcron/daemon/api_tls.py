@@ -10,7 +10,7 @@ import structlog
 
 from meshcron.api.server import ApiServer, Tls
 from meshcron.config import Config
-from meshcron.errors import StartRefused
+from meshcron.errors import Diagnostic, StartRefused
 from meshcron.runtime.agent_file import update_certificate
 from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate, server_context
 
@@ -48,8 +48,8 @@ def reload_certificate(config: Config, servers: Iterable[ApiServer], served: Ser
             update_certificate(Path(config.data_dir), certificate)
     except (StartRefused, OSError) as error:
         log.warning(KEPT, why=str(error), remedy=REMEDY)
-        served.reload_warning = f"{KEPT}: {error}. Try: {REMEDY}"
+        served.reload_warning = Diagnostic(f"{KEPT}: {error}", REMEDY)
         return
     for server in servers:
         server.tls = fixed(context)
-    served.api, served.reload_warning = certificate, ""
+    served.api, served.reload_warning = certificate, Diagnostic()

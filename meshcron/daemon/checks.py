@@ -42,7 +42,7 @@ def wait_for_volume(data_dir: Path) -> None:
     The start counts as complete for systemd. Otherwise it would time out, and hold up the boot that mounts the volume.
     """
     reported = ""
-    while systemd.is_service() and (why := missing_volume(data_dir)):
+    while systemd.is_service() and (why := str(missing_volume(data_dir))):
         if why != reported:
             log.warning("waiting for a volume", why=why)
             with suppress(OSError):

@@ -42,13 +42,15 @@ def find_cluster_key(config: Config, environment: Mapping[str, str]) -> FoundKey
         return found
     if found is None:
         raise WrongConfiguration(
-            f"the cluster key is missing, and on etcd it is never generated; provide it in {KEY_SOURCES}. For a new "
-            'cluster, create it with "meshcron key new"; otherwise "meshcron key show --secret" on a member prints it'
+            "the cluster key is missing, and on etcd it is never generated",
+            f"provide it in {KEY_SOURCES}. For a new "
+            'cluster, create it with "meshcron key new"; otherwise "meshcron key show --secret" on a member prints it',
         )
     if found.source != VARIABLE and is_inside(Path(found.source), config.data_dir):
         raise WrongConfiguration(
             f"the cluster key is only in {found.source}, and without it the data in etcd would be lost with the data "
-            f"directory; copy it to {KEY_SOURCES}"
+            "directory",
+            f"copy it to {KEY_SOURCES}",
         )
     return found
 

@@ -19,7 +19,7 @@ import structlog
 
 from meshcron.daemon.api_tls import load_certificate
 from meshcron.domain.constants import DAY_US, SECOND_US
-from meshcron.errors import StartRefused
+from meshcron.errors import Diagnostic, StartRefused
 from meshcron.files import CA_FILE, CA_KEY_FILE, TLS_FILE
 from meshcron.net.interfaces import local_addresses
 from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate
@@ -79,8 +79,8 @@ class OwnCertificate:
         except StartRefused as error:
             effect = "clients may reject its certificate" if self._loaded else "other machines cannot use its API"
             self._failed_us = self._wall_clock_us()
-            self._served.own_warning = f"{effect}, because {error}"
-            log.warning(self._served.own_warning)
+            self._served.own_warning = Diagnostic(f"{effect}, because {error.cause}", error.remedy)
+            log.warning(str(self._served.own_warning))
 
     def load(self, address: str = "") -> Certificate:
         """Read the certificate, and replace it unless it is valid. Raises StartRefused."""
@@ -93,9 +93,9 @@ class OwnCertificate:
                 self._loaded = load_certificate(file, None)
         except (OSError, ImportError) as error:
             why = f"the agent cannot create its certificate: {error}"
-            raise StartRefused(f"{why}. Try: repair that, then run {RELOAD}") from None
+            raise StartRefused(why, f"repair that, then run {RELOAD}") from None
         assert self._loaded is not None
-        self._failed_us, self._served.own_warning = None, ""
+        self._failed_us, self._served.own_warning = None, Diagnostic()
         return self._loaded[1]
 
     def _is_valid_for(self, address: str) -> bool:
@@ -130,7 +130,7 @@ class OwnCertificate:
             write_private(self._data_dir / CA_FILE, x509.ca_certificate(ca_key))
         except ValueError:
             remedy = f"restore it, or delete it and let the clients trust the new CA; then run {RELOAD}"
-            raise StartRefused(f"{ca_file} is damaged. Try: {remedy}") from None
+            raise StartRefused(f"{ca_file} is damaged", remedy) from None
 
         start_us = self._wall_clock_us() - BACKDATE_US
         validity = (start_us // SECOND_US, (start_us + LIFETIME_US) // SECOND_US)

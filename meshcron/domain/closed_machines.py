@@ -8,6 +8,7 @@ from typing import NamedTuple
 from meshcron.domain.diagnosis import tcp_ports
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.reasons import shortlist
+from meshcron.errors import Diagnostic
 
 VOTERS_MIN = 3
 """The smallest number of voters that survives the loss of one."""
@@ -34,8 +35,8 @@ def closed_note(names: Sequence[str]) -> str:
     return f"the leader cannot connect to {_listed(names)}. {who} jobs, but cannot get a vote"
 
 
-def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str:
-    """Warn if only closed ports keep the cluster from having a voter that is always on, or three voters; else ""."""
+def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> Diagnostic:
+    """Warn if only closed ports keep the cluster from having a voter that is always on, or three voters."""
     servers = [candidate for candidate in candidates if not is_sometimes_offline(candidate.facts)]
     known_servers = [server for server in servers if server.facts]
     # A voter has no `closed_ports`, and a server with open ports is about to take over the votes.
@@ -43,22 +44,22 @@ def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str
     if known_servers and all(server.closed_ports for server in servers) and not on_etcd:
         voters = _listed([candidate.name for candidate in candidates if candidate.is_voter])
         names = _listed([server.name for server in known_servers])
-        return (
-            f"every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile. "
-            f"Try: allow inbound {_ports(known_servers)} on {names}, so that the votes move there"
+        return Diagnostic(
+            f"every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile",
+            f"allow inbound {_ports(known_servers)} on {names}, so that the votes move there",
         )
     if sum(candidate.is_voter for candidate in candidates) >= VOTERS_MIN:
-        return ""
+        return Diagnostic()
     # A laptop gets no vote beside a server, whatever its firewall does.
     able = servers or candidates
     closed = [candidate for candidate in able if candidate.closed_ports]
     if not len(able) - len(closed) < VOTERS_MIN <= len(able):
-        return ""
+        return Diagnostic()
     names = _listed([candidate.name for candidate in closed])
     ports = _ports(closed)
-    return (
-        f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}. "
-        f'Try: allow inbound {ports} there, or end this warning with voter = "never" there, which is permanent'
+    return Diagnostic(
+        f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}",
+        f'allow inbound {ports} there, or end this warning with voter = "never" there, which is permanent',
     )
 
 

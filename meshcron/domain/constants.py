@@ -61,12 +61,6 @@ ROLLBACK_SOURCE = "rollback"
 IMPORT_SOURCES = ("crontab", "dkron", "ofelia", ROLLBACK_SOURCE)
 """The sources of jobs that were imported once. Any other source is a set of files that is applied repeatedly."""
 
-STAYS_A_WORKER = (
-    'a worker stays a worker, whatever its setting "voter" says now. Try: run "meshcron members rm NAME" on another '
-    'machine, then "meshcron uninstall" and "meshcron install" on this one'
-)
-"""The cluster cannot tell whether a worker has the cluster key, which a voter needs. A join proves that."""
-
 STOPPED_EXIT_CODES = frozenset({124, *range(129, 160)})
 """The exit codes with which timeout(1) and a shell report that a signal has ended a command."""
 

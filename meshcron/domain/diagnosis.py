@@ -7,6 +7,8 @@ from typing import Literal, get_args
 
 from msgspec import Struct
 
+from meshcron.errors import Diagnostic
+
 TRY_DOCTOR = "Try: meshcron doctor"
 
 BROKEN_LINK = "these voters have no connection with each other"
@@ -16,6 +18,12 @@ SEARCHING = "this agent is looking for"
 """In every version, `why_no_writes` begins with this while no member has admitted or refused the agent."""
 
 SLOW_LINK_REMEDY = 'on a slow link, set timing = "slow" on every machine'
+
+STAYS_A_WORKER = Diagnostic(
+    'a worker stays a worker, whatever its setting "voter" says now',
+    'run "meshcron members rm NAME" on another machine, then "meshcron uninstall" and "meshcron install" on this one',
+)
+"""The cluster cannot tell whether a worker has the cluster key, which a voter needs. A join proves that."""
 
 QUOTA_WARNING_PERCENT = 70
 """The use of etcd's quota that causes a warning. At one run a second, the rest of the default 2 GiB lasts a week."""
@@ -44,6 +52,10 @@ class AgentWarning(Struct, frozen=True):
 
     subject: Subject
     text: str
+    remedy: str = ""
+
+    def __str__(self) -> str:
+        return str(Diagnostic(self.text, self.remedy))
 
 
 class EtcdEndpoint(Struct, frozen=True, kw_only=True):
@@ -162,6 +174,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """None unless this agent connects to etcd."""
     held_back: str = ""
     """The warning about the machines that keep the cluster from completing an upgrade, or ""."""
+    held_back_remedy: str = ""
 
     @property
     def on_etcd(self) -> bool:

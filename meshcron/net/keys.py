@@ -117,19 +117,19 @@ def parse_key(text: str) -> ClusterKey:
     """
     letters = "".join(text.split()).lower()
     if not letters:
-        raise StartRefused(f"the cluster key is empty; {REMEDY}")
+        raise StartRefused("the cluster key is empty", REMEDY)
     if not letters.startswith(PREFIX):
-        raise StartRefused(f'the cluster key does not begin with "{PREFIX}"; {REMEDY}')
+        raise StartRefused(f'the cluster key does not begin with "{PREFIX}"', REMEDY)
     body = letters.removeprefix(PREFIX).replace("-", "")
     if len(body) != TEXT_LETTERS:
-        raise StartRefused(f'the cluster key has {len(body)} characters after "{PREFIX}", not {TEXT_LETTERS}; {REMEDY}')
+        raise StartRefused(f'the cluster key has {len(body)} characters after "{PREFIX}", not {TEXT_LETTERS}', REMEDY)
     try:
         raw = base64.b32decode(body, casefold=True)
     except ValueError:
-        raise StartRefused(f"the cluster key has a character other than a-z and 2-7; {REMEDY}") from None
+        raise StartRefused("the cluster key has a character other than a-z and 2-7", REMEDY) from None
     secret, checksum = raw[:SECRET_BYTES], raw[SECRET_BYTES:]
     if not hmac.compare_digest(checksum, _checksum(secret)):
-        raise StartRefused(f"the cluster key is mistyped (its checksum does not match); {REMEDY}")
+        raise StartRefused("the cluster key is mistyped (its checksum does not match)", REMEDY)
     return ClusterKey(secret)
 
 
@@ -180,16 +180,16 @@ def read_key(file: Path) -> ClusterKey:
         with file.open("rb") as stream:
             return _parsed(saved_text(stream.read(FILE_BYTES_MAX)), str(file))
     except OSError as error:
-        raise StartRefused(f"{file}: cannot be read ({error.strerror}); correct the path or its mode") from None
+        raise StartRefused(f"{file}: cannot be read ({error.strerror})", "correct the path or its mode") from None
     except ValueError as error:
-        raise StartRefused(f"{file}: {error}; {SAVE_AS_UTF_8}, or {REMEDY}") from None
+        raise StartRefused(f"{file}: {error}", f"{SAVE_AS_UTF_8}, or {REMEDY}") from None
 
 
 def _parsed(text: str, source: str) -> ClusterKey:
     try:
         return parse_key(text)
     except StartRefused as refused:
-        raise WrongConfiguration(f"{source}: {refused}") from None
+        raise WrongConfiguration(f"{source}: {refused.cause}", refused.remedy) from None
 
 
 def curve_pair_of(secret: bytes) -> CurvePair:
@@ -236,8 +236,8 @@ def _checksum(secret: bytes) -> bytes:
 
 def _refuse_weak(secret: bytes) -> None:
     if len(secret) != SECRET_BYTES:
-        raise StartRefused(f"the cluster key has {len(secret) * 8} bits, not {SECRET_BYTES * 8}; {REMEDY}")
+        raise StartRefused(f"the cluster key has {len(secret) * 8} bits, not {SECRET_BYTES * 8}", REMEDY)
     counting = len({(after - before) % 256 for before, after in pairwise(secret)}) == 1
     repeated = any(secret[period:] == secret[:-period] for period in range(1, SECRET_BYTES // 2 + 1))
     if counting or repeated or len(set(secret)) < DISTINCT_BYTES_MIN:
-        raise StartRefused('the cluster key follows a guessable pattern; create one with "meshcron key new"')
+        raise StartRefused("the cluster key follows a guessable pattern", 'create one with "meshcron key new"')

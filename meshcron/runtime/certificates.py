@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.pauses import time_words
-from meshcron.errors import StartRefused, WrongConfiguration
+from meshcron.errors import Diagnostic, StartRefused, WrongConfiguration
 from meshcron.files import SAVE_AS_UTF_8, shown_text
 
 LIFETIME_PARTS = 10
@@ -28,7 +28,9 @@ SOON_MAX_US = 30 * DAY_US
 
 RELOAD = '"systemctl reload meshcron" (SIGHUP)'
 
-NO_CERTIFICATE = "it contains no certificate in PEM format; use the file that begins with BEGIN CERTIFICATE, in UTF-8"
+NO_CERTIFICATE = Diagnostic(
+    "it contains no certificate in PEM format", "use the file that begins with BEGIN CERTIFICATE, in UTF-8"
+)
 
 _PEM_CERTIFICATE = re.compile(
     r"^-----BEGIN (?P<label>(?:TRUSTED |X509 )?CERTIFICATE)-----\s*$(?P<base64>.*?)^-----END (?P=label)-----",
@@ -55,15 +57,15 @@ class Certificate(Struct, frozen=True, kw_only=True):
     """The hash of its public key, as curl's --pinnedpubkey takes it; "" = the key was not found."""
     der: bytes = b""
 
-    def expiry_warning(self, wall_us: int) -> str:
-        """Return a warning if the certificate has expired or expires soon; otherwise ""."""
+    def expiry_warning(self, wall_us: int) -> Diagnostic:
+        """Return a warning if the certificate has expired or expires soon."""
         if self.validity_wall_us is None:
-            return ""
+            return Diagnostic()
         start_us, end_us = self.validity_wall_us
         if end_us - wall_us > min((end_us - start_us) // LIFETIME_PARTS, SOON_MAX_US):
-            return ""
+            return Diagnostic()
         expiry = f"{'expired' if end_us < wall_us else 'expires'} on {time_words(end_us)}"
-        return f"the certificate loaded from {self.file} {expiry}. Try: renew it, then run {RELOAD}"
+        return Diagnostic(f"the certificate loaded from {self.file} {expiry}", f"renew it, then run {RELOAD}")
 
 
 class ServedCertificates:
@@ -72,15 +74,15 @@ class ServedCertificates:
     def __init__(self) -> None:
         self.api: Certificate | None = None
         self.page: Certificate | None = None
-        self.reload_warning = ""
-        """Why the API has kept its certificate at the last reload, or ""."""
-        self.own_warning = ""
-        """Why the agent could not create or renew its own certificate, or ""."""
+        self.reload_warning = Diagnostic()
+        """Why the API has kept its certificate at the last reload."""
+        self.own_warning = Diagnostic()
+        """Why the agent could not create or renew its own certificate."""
 
-    def expiring(self, wall_us: int) -> tuple[str, str]:
+    def expiring(self, wall_us: int) -> tuple[Diagnostic, Diagnostic]:
         """Return the warnings of the API and of the shared page. A certificate of both is reported once."""
         api = self.api.expiry_warning(wall_us) if self.api else self.own_warning
-        page = self.page.expiry_warning(wall_us) if self.page and self.page != self.api else ""
+        page = self.page.expiry_warning(wall_us) if self.page and self.page != self.api else Diagnostic()
         return api, page
 
 
@@ -90,8 +92,8 @@ def server_context(certificate: Path, key: Path | None, name: str = "tls_cert") 
     try:
         context.load_cert_chain(certificate, key, password="")  # without a password, OpenSSL would prompt for one
     except ssl.SSLError as error:
-        why = _certificate_flaw(certificate, key or certificate, error)
-        raise WrongConfiguration(f"{name} {certificate}: cannot be used: {why}") from None
+        why, remedy = _certificate_flaw(certificate, key or certificate, error)
+        raise WrongConfiguration(f"{name} {certificate}: cannot be used: {why}", remedy) from None
     except OSError as error:  # a missing file may appear. The error does not say which file it is
         file = key if key and os.access(certificate, os.R_OK) and certificate.is_file() else certificate
         why = f"cannot read {file}: {error.strerror}; check the path, and that the agent's user may read it"
@@ -99,37 +101,37 @@ def server_context(certificate: Path, key: Path | None, name: str = "tls_cert") 
     return context
 
 
-def why_unusable(certificate: Path, key: Path | None) -> str:
-    """Return why the content of `tls_cert` and `tls_key` would prevent a start, or "".
+def why_unusable(certificate: Path, key: Path | None) -> WrongConfiguration | None:
+    """Return why the content of `tls_cert` and `tls_key` would prevent a start, or None.
 
     A file that cannot be read is not judged, because the agent may run as another user than the caller.
     """
     try:
         server_context(certificate, key)
     except StartRefused as error:
-        return str(error) if isinstance(error, WrongConfiguration) else ""
-    return ""
+        return error if isinstance(error, WrongConfiguration) else None
+    return None
 
 
-def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> str:
+def _certificate_flaw(certificate: Path, key: Path, error: ssl.SSLError) -> Diagnostic:
     """The cause and the remedy. For most mistakes, OpenSSL says only "PEM lib"."""
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)
     except OSError:
         return NO_CERTIFICATE
     if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
-        return f"{key} is the key of another certificate; use the key that was created with this one"
+        return Diagnostic(f"{key} is the key of another certificate", "use the key that was created with this one")
     if error.reason and error.reason != "PEM_LIB":
-        return f"{error.reason.lower().replace('_', ' ')}; create a new certificate and key"
+        return Diagnostic(error.reason.lower().replace("_", " "), "create a new certificate and key")
     why = f"{key} contains no private key in PEM format, or has a passphrase"
-    return f"{why}; convert it with `openssl pkey`, or {SAVE_AS_UTF_8} if it is UTF-16"
+    return Diagnostic(why, f"convert it with `openssl pkey`, or {SAVE_AS_UTF_8} if it is UTF-16")
 
 
 def read_certificate(chain: Path) -> Certificate:
     """Read the first certificate of a PEM chain, which is the server's. Raises OSError and ValueError."""
     first = _PEM_CERTIFICATE.search(shown_text(chain.read_bytes()))
     if first is None:
-        raise ValueError(NO_CERTIFICATE)
+        raise ValueError("; ".join(NO_CERTIFICATE))
     der = _element_at(base64.b64decode(first["base64"]), 0)  # a trusted certificate is followed by its trust settings
     sha256 = hashlib.sha256(der).hexdigest()
     times = _VALIDITY.search(der)

@@ -19,6 +19,7 @@ from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Instant
 from meshcron.domain.pauses import time_words
 from meshcron.domain.suspensions import Suspect
+from meshcron.errors import Diagnostic
 from meshcron.files import PRIVATE_FILE_MODE
 
 FILE = "crashes.json"
@@ -101,15 +102,15 @@ class Crashes:
         self._series.is_running, self._series.suspects = False, ()
         self._save()
 
-    def warning(self, now: Instant) -> str:
-        """Return a warning during a crash loop; otherwise ""."""
+    def warning(self, now: Instant) -> Diagnostic:
+        """Return a warning during a crash loop."""
         series = self._series
         if self._is_calm(now) or series.count < LOOP_CRASHES or series.last_boot_us - series.first_boot_us < LOOP_US:
-            return ""
+            return Diagnostic()
         last = time_words(now.wall_us - (now.boot_us - series.last_boot_us))
-        return (
-            f"the agent has crashed or was killed {series.count} times, most recently on {last}. "
-            'Try: find the cause with "journalctl -u meshcron", and check that the machine has enough memory'
+        return Diagnostic(
+            f"the agent has crashed or was killed {series.count} times, most recently on {last}",
+            'find the cause with "journalctl -u meshcron", and check that the machine has enough memory',
         )
 
     def _is_calm(self, now: Instant) -> bool:

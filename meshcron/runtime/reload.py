@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 import structlog
 
 from meshcron.config import DEFAULT_FILE, KEYS, RELOADED, Config
-from meshcron.errors import MeshcronError
+from meshcron.errors import Diagnostic, MeshcronError
 from meshcron.runtime.absent_addresses import absent_addresses
 
 TagsCallback = Callable[[dict[str, str]], None]
@@ -58,18 +58,19 @@ class Reload:
 
     def report(self) -> dict[str, object]:
         """Describe the configuration in use, for `meshcron config` (cli/machine/running_config.py)."""
+        absent = {key: str(warning) for key, warning in absent_addresses(self._config).items()}
         return {
             "file": str(self._config.config or DEFAULT_FILE),
             "settings": dict(self._config.settings),
             "reloads": self._reloads,
             "error": self._error,
             **({"share": self._share} if self._share else {}),
-            **({"absent": absent} if (absent := absent_addresses(self._config)) else {}),
+            **({"absent": absent} if absent else {}),
         }
 
-    def warnings(self) -> dict[str, str]:
+    def warnings(self) -> dict[str, Diagnostic]:
         """Why a listener is not as configured, by configuration key."""
-        failed = {"share_http": f"{self._share_state()}: {self._share_error}"} if self._share_error else {}
+        failed = {"share_http": Diagnostic(f"{self._share_state()}: {self._share_error}")} if self._share_error else {}
         return absent_addresses(self._config) | failed
 
     def hang_up(self) -> None:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshcron.config import DEFAULT_FILE
+from meshcron.errors import Diagnostic
 from meshcron.files import MEMORY_FILE_SYSTEMS, NODE_FILE, replace_whole
 from meshcron.runtime.processes.host.network_mounts import mount_types, unescaped
 
@@ -41,8 +42,8 @@ def record_volume(data_dir: Path, node_id: str) -> None:
         replace_whole(file, json.dumps(records, indent=2).encode() + b"\n")
 
 
-def missing_volume(data_dir: Path) -> str:
-    """Name the mount point that a data directory waits for, and the remedy; "" = it needs none."""
+def missing_volume(data_dir: Path) -> Diagnostic:
+    """Name the mount point that a data directory waits for, and the remedy, if there is one."""
     try:
         has_identity = (data_dir / NODE_FILE).exists()  # this also triggers an automount
     except OSError as error:
@@ -54,7 +55,7 @@ def missing_volume(data_dir: Path) -> str:
         [] if has_identity else [mount_point for mount_point in _fstab() if _real(data_dir).is_relative_to(mount_point)]
     )
     missing = next((mount_point for mount_point in listed if not _is_mounted(mount_point)), "")
-    return missing and _describe(data_dir, missing, f"remove it from {FSTAB}")
+    return _describe(data_dir, missing, f"remove it from {FSTAB}") if missing else Diagnostic()
 
 
 def nofail_mounts() -> list[str]:
@@ -71,10 +72,11 @@ def is_on_volume(path: str) -> bool:
     return False
 
 
-def _describe(data_dir: Path, point: str, give_up: str) -> str:
-    return (
-        f"the data directory {data_dir} is on the volume {point}, which is not mounted. Try: mount it, and the service "
-        f"continues by itself. If it is permanently gone, {give_up} to start without its data"
+def _describe(data_dir: Path, point: str, give_up: str) -> Diagnostic:
+    return Diagnostic(
+        f"the data directory {data_dir} is on the volume {point}, which is not mounted",
+        f"mount it, and the service continues by itself. If it is permanently gone, "
+        f"{give_up} to start without its data",
     )
 
 

@@ -435,7 +435,7 @@ def test_the_volume_that_a_release_recorded_is_awaited_after_an_upgrade(
     R_47544F77.unpack_data(tmp_path)
     monkeypatch.setattr(volume, "record_file", lambda: tmp_path / "volumes.json")
     monkeypatch.setattr(volume, "mount_types", lambda: {"/": "ext4"})
-    assert "is on the volume /srv, which is not mounted" in volume.missing_volume(Path("/srv/data"))
+    assert "is on the volume /srv, which is not mounted" in str(volume.missing_volume(Path("/srv/data")))
 
 
 @pytest.mark.slow

@@ -60,7 +60,7 @@ def test_a_problem_that_release_0_8_0_has_sent_once_is_due_again_after_a_week(ne
 def test_a_crash_loop_of_release_0_8_0_continues(neglected):
     crashes, now = Crashes(neglected, BOOT_ID), Instant(6 * HOUR_US, 6 * HOUR_US)
     crashes.record_start(now)
-    assert "has crashed or was killed 6 times" in crashes.warning(now)
+    assert "has crashed or was killed 6 times" in crashes.warning(now).message
 
 
 def test_a_directory_that_release_0_8_0_has_retired_does_not_start(neglected):

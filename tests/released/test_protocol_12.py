@@ -60,5 +60,5 @@ def test_the_status_file_of_an_open_request_of_release_0_9_0_names_its_sender(fa
 def test_the_newer_jobs_that_release_0_9_0_has_kept_after_a_rollback_are_still_offered(faulty):
     [file] = faulty.glob("rolled-back/set-aside-*/newer-jobs.json")
     [warning] = NewerJobs(faulty / "rolled-back").warnings()
-    assert f"meshcron apply {shlex.quote(str(file))} " in warning
+    assert f"meshcron apply {shlex.quote(str(file))} " in warning.remedy
     assert json.loads(file.read_text())["jobs"] == SAMPLE.responses["export"]

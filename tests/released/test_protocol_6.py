@@ -109,7 +109,7 @@ def test_the_stored_spec_of_a_job_keeps_its_pipe_to_command(unpacked):
 def test_the_record_of_the_volume_of_a_data_directory_is_readable(unpacked, monkeypatch):
     monkeypatch.setattr(volume, "record_file", lambda: unpacked / "root/etc/meshcron/volumes.json")
     monkeypatch.setattr(volume, "mount_types", lambda: {"/": "ext4"})
-    assert f"is on the volume {VOLUME}, which is not mounted" in volume.missing_volume(VOLUME / "meshcron")
+    assert f"is on the volume {VOLUME}, which is not mounted" in str(volume.missing_volume(VOLUME / "meshcron"))
 
 
 def assert_new_data_is_kept(voter, *names):

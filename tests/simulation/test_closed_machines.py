@@ -54,7 +54,7 @@ def test_a_closed_machine_shows_another_as_the_leader_does(world):
         assert (shown.status, shown.tags, shown.version, shown.running, shown.closed_ports) == expected
     for host in world.hosts:
         (warning,) = standing(host).warnings()
-        assert f"fewer than 3 voters, because the leader cannot connect to {one.name}, {other.name}." in warning.text
+        assert f"fewer than 3 voters, because the leader cannot connect to {one.name}, {other.name}." in str(warning)
 
 
 def test_a_closed_machine_knows_the_tags_of_another_that_is_offline(world):

@@ -21,7 +21,7 @@ def with_workers(world, count):
 
 
 def link_warnings(host):
-    return [one.text for one in standing(host).warnings() if "with each other" in one.text]
+    return [str(one) for one in standing(host).warnings() if "with each other" in one.text]
 
 
 def test_a_job_for_one_machine_avoids_a_machine_that_the_leader_cannot_reach():

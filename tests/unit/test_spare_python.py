@@ -9,9 +9,9 @@ from meshcron import spare_python
 
 def test_only_a_process_on_the_spare_python_asks_for_the_reinstall(monkeypatch):
     monkeypatch.setattr(sys, "prefix", "/opt/meshcron")
-    assert spare_python.warning() == ""
+    assert str(spare_python.warning()) == ""
     monkeypatch.setattr(sys, "executable", str(spare_python.PROGRAM))
-    assert 'no security updates. Try: run "sudo scripts/install"' in spare_python.warning()
+    assert 'no security updates. Try: run "sudo scripts/install"' in str(spare_python.warning())
 
 
 @pytest.mark.parametrize(
@@ -23,4 +23,4 @@ def test_the_warning_names_the_command_of_the_tool_that_has_installed_meshcron(m
     (environment / marker).touch()
     monkeypatch.setattr(sys, "prefix", str(environment))
     monkeypatch.setattr(sys, "executable", str(spare_python.PROGRAM))
-    assert command in spare_python.warning()
+    assert command in str(spare_python.warning())

@@ -22,4 +22,4 @@ def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: C
         if member["voter"] or (member["role"] != "worker" and MEMBER_STATUS.get(member["Status"]) == "alive")
     ]
     if warning := lost_votes_warning(candidates, on_etcd=mesh()["ledger"] == "etcd"):
-        screen.warning(warning)
+        screen.warning(str(warning))

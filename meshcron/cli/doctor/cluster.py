@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import listed
-from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
+from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
@@ -65,10 +65,10 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
     versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
     protocols = {machine.protocol for machine in report.machines if machine.version}
     refused = [machine.name for machine in report.machines if machine.refused]
-    yield from (from_text("versions", "problem", refused_warning(name)) for name in refused)
+    yield from (Finding("versions", "problem", *refused_warning(name)) for name in refused)
     if report.held_back:
-        found = from_text("versions", "warning", report.held_back)
-        yield found._replace(message=f"{found.message}. Versions: {versions}") if len(names) > 1 else found
+        message = f"{report.held_back}. Versions: {versions}" if len(names) > 1 else report.held_back
+        yield Finding("versions", "warning", message, report.held_back_remedy)
     if refused or report.held_back:
         return
     if len(names) > 1 and len(protocols) == 1:

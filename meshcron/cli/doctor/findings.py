@@ -48,13 +48,7 @@ def from_warnings(report: Diagnosis, subject: Subject, status: Status, remedy: s
     """The warnings of `meshcron status` on a subject. `remedy` is for those that name no command."""
     for warning in report.warnings:
         if warning.subject == subject:
-            yield from_text(subject, status, warning.text, remedy)
-
-
-def from_text(check: str, status: Status, text: str, remedy: str = "") -> Finding:
-    """The finding for a message that may end with ". Try: " and its own remedy."""
-    message, _, own = text.partition(". Try: ")
-    return Finding(check, status, message, own or remedy)
+            yield Finding(subject, status, warning.text, warning.remedy or remedy)
 
 
 def show(screen: Screen, findings: Sequence[Finding]) -> None:

@@ -11,7 +11,7 @@ from meshcron import config_loader, systemd
 from meshcron.cli.base.failures import Failure, from_error, one_line
 from meshcron.cli.base.local import AgentRecord
 from meshcron.cli.base.screen import listed
-from meshcron.cli.doctor.findings import Finding, from_text
+from meshcron.cli.doctor.findings import Finding
 from meshcron.cli.machine import service
 from meshcron.config import Config
 from meshcron.errors import MeshcronError, StartRefused
@@ -40,9 +40,8 @@ def read_configuration(data_dir: Path | None, *, is_service: bool) -> tuple[Conf
             return None, Finding("configuration", "not_checked", why, "run this command as root")
         remedy = "correct the configuration, then restart the agent"
         return None, Finding("configuration", "problem", f"the agent cannot start: {why}", remedy)
-    if settings.tls_cert and (why := why_unusable(settings.tls_cert, settings.tls_key)):
-        cause, _, remedy = why.rpartition("; ")
-        return settings, Finding("configuration", "problem", f"the next start will fail: {cause}", remedy)
+    if settings.tls_cert and (flaw := why_unusable(settings.tls_cert, settings.tls_key)):
+        return settings, Finding("configuration", "problem", f"the next start will fail: {flaw.cause}", flaw.remedy)
     return settings, Finding("configuration", "ok", "the configuration is valid")
 
 
@@ -55,7 +54,7 @@ def check_stopped_agent(settings: Config | None, data_dir: Path, *, is_service: 
     manual = f"meshcron up --data-dir {shlex.quote(str(data_dir))}"
     start = systemd.command("restart") if is_service or systemd.in_image() else manual
     for warning in absent_addresses(settings).values() if settings else ():
-        yield from_text("configuration", "warning", f"the agent will be {warning}")
+        yield Finding("configuration", "warning", f"the agent will be {warning.message}", warning.remedy)
     conflicts = list(port_conflicts(settings)) if settings else []
     for conflict in conflicts:
         remedy = f"free the port or change {conflict.key} in the configuration, then: {start}"
@@ -84,8 +83,7 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
     except (StartRefused, OSError) as error:
         if isinstance(error, OSError) or isinstance(error.__context__, PermissionError):
             return None, Finding("key", "not_checked", "the key file is not readable", "run this command as root")
-        message, _, remedy = str(error).partition("; ")
-        return None, Finding("key", "problem", message, remedy)
+        return None, Finding("key", "problem", error.cause, error.remedy)
     if found is None and (has_started or (settings and settings.join)):
         remedy = 'put the output of "meshcron key show --secret" from another machine into /etc/meshcron/cluster.key'
         return None, Finding("key", "problem", "the cluster key is missing", remedy)
@@ -108,7 +106,7 @@ def check_permissions(data_dir: Path) -> Iterator[Finding]:
 def check_disk(data_dir: Path) -> Finding:
     """Report a problem if the disk of the data directory is not mounted, read-only or almost full."""
     if warning := missing_volume(data_dir) or disk_warning(data_dir):
-        return from_text("disk", "problem", warning, DISK_REMEDY)
+        return Finding("disk", "problem", warning.message, warning.remedy or DISK_REMEDY)
     return Finding("disk", "ok", f"the disk of {data_dir} has free space")
 
 

@@ -19,7 +19,7 @@ from meshcron.cli.machine import running_config, service
 from meshcron.cli.machine.failover import failover_warning
 from meshcron.cli.machine.running_config import Running, Unknown
 from meshcron.config import FILE_KEYS, RELOADED, SHARE_KEYS, Key, Setting
-from meshcron.domain.constants import STAYS_A_WORKER
+from meshcron.domain.diagnosis import STAYS_A_WORKER
 from meshcron.errors import InvalidRequest, MeshcronError
 from meshcron.files import ADOPT_FILE, NODE_FILE
 
@@ -347,7 +347,7 @@ def _warn_of_voter_change(screen: Screen, rows: Sequence[Row]) -> None:
     if voter is None:
         return
     if voter.in_use == "never" and voter.value == "auto":
-        screen.warning(STAYS_A_WORKER)
+        screen.warning(str(STAYS_A_WORKER))
     elif voter.in_use == "auto" and voter.value == "never":
         screen.warning("after the restart, this machine can vote again only if you remove it and install it again")
 

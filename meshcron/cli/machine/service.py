@@ -149,14 +149,15 @@ def client() -> Client:
     """A client of the service's agent. MESHCRON_URL and the like are ignored: they may name another agent."""
     directory = data_dir()
     if not (pid := main_pid()) or recorded(directory).pid != pid:
-        raise Failure(missing_volume(directory) or f"the agent has not written {directory / AGENT_FILE} yet", NO_AGENT)
+        why = missing_volume(directory) or f"the agent has not written {directory / AGENT_FILE} yet"
+        raise Failure(str(why), NO_AGENT)
     return Client(find(ConnectionOptions(None, None, directory, {})))
 
 
 def waits_for() -> list[str]:
     """A warning for the volume, or for each address, that the running agent waits for."""
     directory = data_dir()
-    return [why] if (why := missing_volume(directory)) else list(recorded(directory).absent.values())
+    return [str(why)] if (why := missing_volume(directory)) else list(recorded(directory).absent.values())
 
 
 def data_dir() -> Path:

@@ -16,7 +16,7 @@ from msgspec import Struct
 from meshcron.core.schedule.date_lists import DATE_HINT, read_date_list
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, wall_clock
 from meshcron.domain.constants import SECOND_US
-from meshcron.errors import InvalidRequest
+from meshcron.errors import Diagnostic, InvalidRequest
 
 NAME_CHARS_MAX = 60
 """The maximum stored length of a day's name."""
@@ -91,15 +91,15 @@ def day_of(wall_us: int) -> date:
     return date.fromordinal(EPOCH_ORDINAL + wall_us // SECOND_US // DAY_S)
 
 
-def running_out(name: str, body: str, wall_us: int) -> str:
-    """Return a warning if a calendar's last day has passed or is near; otherwise ""."""
+def running_out(name: str, body: str, wall_us: int) -> Diagnostic:
+    """Return a warning if a calendar's last day has passed or is near."""
     lasts, today = read_body(body).lasts, day_of(wall_us)
     if not lasts or (last := date.fromordinal(EPOCH_ORDINAL + lasts[-1])) - today > ENDS_SOON:
-        return ""
-    return (
+        return Diagnostic()
+    return Diagnostic(
         f"the calendar {name!r} {'ended' if last < today else 'ends'} on {last}: "
-        "jobs that use it will not skip any later days. "
-        f"Try: meshcron calendar set {shlex.quote(name)} FILE, or remove it from these jobs"
+        "jobs that use it will not skip any later days",
+        f"meshcron calendar set {shlex.quote(name)} FILE, or remove it from these jobs",
     )
 
 

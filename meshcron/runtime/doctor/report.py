@@ -49,6 +49,7 @@ class Reporter:
         results = await asyncio.gather(*map(self._both_directions, others))
         probed = {member.node_id: result for member, result in zip(others, results, strict=True)}
         view, (machines, clocks_agree) = self._status.agent_view(), self._machines(probed)
+        upgrade = held_back(self._agent, self._now())
         return Diagnosis(
             id=self._own,
             name=view.name,
@@ -63,7 +64,8 @@ class Reporter:
             machines=machines,
             ledger=view.ledger,
             etcd=view.etcd,
-            held_back=held_back(self._agent, self._now()),
+            held_back=upgrade.message,
+            held_back_remedy=upgrade.remedy,
         )
 
     async def answer(self, sender: str, _call: Call) -> RpcResponse:

@@ -15,6 +15,7 @@ lazy import psutil
 
 from meshcron.config import Config
 from meshcron.domain.diagnosis import Diagnosis, PortState
+from meshcron.errors import Diagnostic
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
 from meshcron.runtime.processes.host.disk import DataDisk
 lazy from meshcron.net.interfaces import interface_addresses
@@ -49,8 +50,8 @@ class Survey(Struct, frozen=True, kw_only=True):
     hears_itself: bool = False
     """Whether this machine's own agent was discovered by mDNS."""
     has_interface: bool = True
-    clone_warning: str = ""
-    """A message with its remedy, if another agent responds with the node ID of this machine's agent."""
+    clone_warning: Diagnostic = Diagnostic()
+    """Set if another agent responds with the node ID of this machine's agent."""
 
 
 def run_survey(
@@ -103,7 +104,7 @@ async def _probe_network(
         strangers=tuple(stranger for stranger in strangers if stranger not in addresses),
         hears_itself=any(node_id == own_id for node_id, _ in announced),
         has_interface=bool(addresses),
-        clone_warning=f"{clones.describe(cloned)}. Try: {clones.REMEDY}" if cloned else "",
+        clone_warning=Diagnostic(clones.describe(cloned), clones.REMEDY) if cloned else Diagnostic(),
     )
 
 
@@ -174,8 +175,8 @@ def _listener(port: int) -> str:
     return "another process"
 
 
-def disk_warning(data_dir: Path) -> str:
-    """Return the disk space warning for a data directory, which need not exist yet, or "" if there is enough space."""
+def disk_warning(data_dir: Path) -> Diagnostic:
+    """Return the disk space warning for a data directory, which need not exist yet."""
     directory = data_dir.absolute()
     with suppress(OSError):
         directory = next(path for path in (directory, *directory.parents) if path.exists())

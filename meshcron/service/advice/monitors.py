@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from meshcron.domain.model import Job
-from meshcron.formats.api_constants import NO_PING_URL
+from meshcron.formats.api_constants import CREATE_PING_URL, NO_PING_URL
+from meshcron.service.advice.remedies import Advice
 from meshcron.service.service import Service
 
 
@@ -18,8 +19,9 @@ def misleading_events(job: Job) -> list[str]:
     return [at_once] if rule.after > 1 else []
 
 
-def no_ping_url(service: Service, job: Job) -> list[str]:
+def no_ping_url(service: Service, job: Job) -> list[Advice]:
     """A warning for a monitor that cannot receive pings yet."""
     stored = service.catalog.named(job.name) if job.is_monitor else None
     has_url = stored is not None and service.catalog.ping_url_created_us(stored.uid)
-    return [NO_PING_URL.format(name=job.name)] if job.is_monitor and not has_url else []
+    advice = Advice("executor", NO_PING_URL, (CREATE_PING_URL.format(name=job.name),))
+    return [advice] if job.is_monitor and not has_url else []

@@ -109,10 +109,10 @@ def test_a_damaged_ca_is_replaced_only_after_its_key_was_deleted(agent: Agent, c
     ca, first = agent.ca, agent.certificate
     (agent.directory / "ca.key").write_bytes(content)
     assert agent.handshake(ca, address="198.51.100.2") == first.der
-    assert "ca.key is damaged" in agent.served.expiring(0)[0]
+    assert "ca.key is damaged" in agent.served.expiring(0)[0].message
     (agent.directory / "ca.key").unlink()
     agent.own.reload()
-    assert (agent.served.own_warning, agent.certificate.key_pin == first.key_pin) == ("", False)
+    assert (agent.served.own_warning.message, agent.certificate.key_pin == first.key_pin) == ("", False)
     assert agent.handshake(agent.ca)
     with pytest.raises(ssl.SSLCertVerificationError):
         agent.handshake(ca)
@@ -126,6 +126,6 @@ def test_a_full_disk_is_tried_again_after_a_minute(tmp_path: Path, monkeypatch: 
     with monkeypatch.context() as full:
         full.setattr(own_certificate, "write_private", fail)
         assert agent.own.context() is None
-    assert (agent.own.context(), "No space left" in agent.served.own_warning) == (None, True)
+    assert (agent.own.context(), "No space left" in agent.served.own_warning.message) == (None, True)
     agent.offset_us = 61 * SECOND_US
-    assert (agent.own.context() is None, agent.served.own_warning) == (False, "")
+    assert (agent.own.context() is None, agent.served.own_warning.message) == (False, "")

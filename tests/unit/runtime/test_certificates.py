@@ -32,8 +32,8 @@ def test_the_warning_begins_in_the_last_tenth_of_the_lifetime_and_at_most_30_day
 ) -> None:
     served = Certificate(file=Path("a.pem"), sha256="", validity_wall_us=(0, days * DAY_US))
     first_us = days * DAY_US - hours_before * HOUR_US
-    assert served.expiry_warning(first_us - 1) == ""
-    assert " expires on " in served.expiry_warning(first_us)
+    assert served.expiry_warning(first_us - 1).message == ""
+    assert " expires on " in served.expiry_warning(first_us).message
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")

@@ -38,7 +38,7 @@ def test_only_frequent_unclean_exits_are_a_loop(
         if ending == "restart":
             crashes.record_stop()
     assert bool(crashes.warning(at(count * minutes))) == is_loop
-    assert crashes.warning(at(count * minutes + 12 * 60)) == ""
+    assert crashes.warning(at(count * minutes + 12 * 60)).message == ""
 
 
 def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) -> None:
@@ -48,7 +48,7 @@ def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) ->
         (tmp_path / FILE).write_bytes(content)
         crashes = Crashes(tmp_path, "a")
         crashes.record_start(at(90))
-        warnings.append(crashes.warning(at(100)).partition(". Try")[0])
+        warnings.append(crashes.warning(at(100)).message)
     assert warnings == ["the agent has crashed or was killed 7 times, most recently on 1970-01-01 01:30 UTC", ""]
 
 

@@ -91,11 +91,11 @@ def test_the_agent_warns_about_each_configured_address_that_it_cannot_listen_on(
     reload = Reload(absent, lambda: absent)
     reload.start(lambda _: None)
     reload.start_sharing(share)
-    assert {key: text.partition(", which")[0] for key, text in reload.warnings().items()} == {
+    assert {key: warning.message.partition(", which")[0] for key, warning in reload.warnings().items()} == {
         "bind": "waiting for the address 2001:db8::1 (bind)",
         "ping_http": "waiting for the address 192.0.2.1 (ping_http)",
         "share_http": "the page is not shared: the port is in use",
     }
     reload.hang_up()
     assert reload.warnings().keys() == {"bind", "ping_http"}
-    assert reload.report()["absent"] == reload.warnings()
+    assert reload.report()["absent"] == {key: str(warning) for key, warning in reload.warnings().items()}

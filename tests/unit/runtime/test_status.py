@@ -17,6 +17,7 @@ from meshcron.core.schedule.calendars import calendar_body, day_of
 from meshcron.domain import commands
 from meshcron.domain.model import Condition, Job, Resource
 from meshcron.domain.notices import Delivery
+from meshcron.errors import Diagnostic
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
 from meshcron.formats.protocol import PROTOCOL
@@ -63,8 +64,8 @@ class SmallDisk:
     def is_read_only(self) -> bool:
         return self.free == "nothing writable"
 
-    def warning(self) -> str:
-        return "" if self.free == "much" else f"{self.free} is free"
+    def warning(self) -> Diagnostic:
+        return Diagnostic("" if self.free == "much" else f"{self.free} is free")
 
 
 @pytest.mark.parametrize(
@@ -321,9 +322,9 @@ def test_an_unreachable_receiver_causes_a_warning() -> None:
         "Then: meshcron notify test ops"
     )
     expected_warning = f"cannot deliver notifications to 'ops': it is down. {remedy}"
-    assert list(unreached([good, failed, failed])) == [expected_warning]
+    assert list(map(str, unreached([good, failed, failed]))) == [expected_warning]
     refused = Delivery(receiver="ops", error="400", at_wall_us=1, given_up=1)
-    assert list(unreached([refused])) == [f"the last notification to 'ops' failed: 400. {remedy}"]
+    assert list(map(str, unreached([refused]))) == [f"the last notification to 'ops' failed: 400. {remedy}"]
 
 
 @pytest.mark.parametrize(("days_left", "verb"), [(31, ""), (30, "ends"), (0, "ends"), (-1, "ended")])
@@ -383,5 +384,5 @@ def test_a_worker_that_is_configured_to_vote_gets_a_warning(monkeypatch: pytest.
     lab = Lab().start()
     member = replace(lab.agent.roster()[0], can_vote=not is_worker)
     monkeypatch.setattr(type(lab.agent.known), "member", lambda *_: member)
-    warnings = [one.text for one in status_of(lab).warnings() if "stays a worker" in one.text]
+    warnings = [one.remedy for one in status_of(lab).warnings() if "stays a worker" in one.text]
     assert [f'"meshcron members rm {FACTS.name}"' in one for one in warnings] == [True] * is_worker

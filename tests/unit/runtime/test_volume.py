@@ -44,17 +44,17 @@ def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> System:
 def test_the_agent_waits_until_the_volume_of_its_data_directory_is_mounted(system: System) -> None:
     """An earlier start recorded which volume holds the data directory. An `autofs` placeholder does not count as
     mounted. Once the volume is mounted, the agent may start even if the directory is empty."""
-    assert missing_volume(system.data) == ""
+    assert str(missing_volume(system.data)) == ""
     system.start()
     why = (
         f"the data directory {system.data} is on the volume {system.disk}, which is not mounted. Try: mount it, and "
         f"the service continues by itself. If it is permanently gone, delete {system.record} to start without its data"
     )
-    assert missing_volume(system.data) == why
+    assert str(missing_volume(system.data)) == why
     system.mounts[str(system.disk)] = "autofs"
-    assert missing_volume(system.data) == why
+    assert str(missing_volume(system.data)) == why
     system.mounts[str(system.disk)] = "xfs"
-    assert missing_volume(system.data) == ""
+    assert str(missing_volume(system.data)) == ""
 
 
 def test_the_cli_error_names_the_unmounted_volume_of_the_data_directory(system: System, tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_the_cli_error_names_the_unmounted_volume_of_the_data_directory(system: 
     (tmp_path / "own.toml").write_text(f'data_dir = "{system.data}"')
     with pytest.raises(Failure) as raised:
         find(ConnectionOptions(None, None, None, {"MESHCRON_CONFIG": str(tmp_path / "own.toml")}))
-    assert (str(raised.value), raised.value.exit_code) == (missing_volume(system.data), 4)
+    assert (str(raised.value), raised.value.exit_code) == (str(missing_volume(system.data)), 4)
 
 
 def test_a_symlink_to_the_volume_also_waits_for_the_mount(system: System, tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ def test_a_symlink_to_the_volume_also_waits_for_the_mount(system: System, tmp_pa
     link = tmp_path / "link"
     link.symlink_to(system.data)
     system.start(link)
-    assert f"is on the volume {system.disk}," in missing_volume(link)
+    assert f"is on the volume {system.disk}," in str(missing_volume(link))
 
 
 def test_the_agent_ignores_the_data_of_another_node_while_its_volume_is_not_mounted(system: System) -> None:
@@ -81,11 +81,11 @@ def test_the_agent_ignores_the_data_of_another_node_while_its_volume_is_not_moun
     have created. The agent uses that data only if it has the agent's own node ID. Otherwise it keeps waiting for the
     volume."""
     system.start()
-    assert missing_volume(system.disk.with_name("other")) == ""
+    assert str(missing_volume(system.disk.with_name("other"))) == ""
     system.put_identity("created by mistake")
-    assert missing_volume(system.data) != ""
+    assert str(missing_volume(system.data)) != ""
     system.put_identity("ours")
-    assert missing_volume(system.data) == ""
+    assert str(missing_volume(system.data)) == ""
     record_volume(system.data, "ours")
     assert json.loads(system.record.read_text()) == {}
 
@@ -106,9 +106,9 @@ def test_the_agent_waits_for_an_unmounted_data_volume_that_is_listed_in_fstab(sy
     others = f"#{line}\n/dev/sda1 / ext4\n/swap none swap sw\nLABEL=usb {system.disk.parent}/my ext4\nbroken\n"
     # Comments, swap and other volumes are ignored.
     system.fstab.write_text(others)
-    assert missing_volume(system.data) == ""
+    assert str(missing_volume(system.data)) == ""
     system.fstab.write_text(others + line)
-    assert missing_volume(system.data).endswith(f"remove it from {system.fstab} to start without its data")
+    assert str(missing_volume(system.data)).endswith(f"remove it from {system.fstab} to start without its data")
     # If the directory already has data, the agent does not wait.
     system.put_identity("any")
-    assert missing_volume(system.data) == ""
+    assert str(missing_volume(system.data)) == ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from meshcron.errors import Diagnostic
 from meshcron.files import NO_INODES, REPAIR_DISK, is_read_only, lacks_inodes
 
 FULL_BYTES = 256 * 1024
@@ -34,20 +35,20 @@ class DataDisk:
         """Whether the disk refuses all writes, as after an error of its file system."""
         return is_read_only(self._data_dir)
 
-    def warning(self) -> str:
-        """Return a warning about low disk space or a disk error, or "" if there is enough space."""
+    def warning(self) -> Diagnostic:
+        """Return a warning about low disk space or a disk error."""
         try:
             free = self._free_bytes(None)
         except OSError as error:
-            return f"cannot access the disk of {self._data_dir} ({error.strerror}): check the disk"
+            return Diagnostic(f"cannot access the disk of {self._data_dir} ({error.strerror}): check the disk")
         if self.is_read_only():
-            return f"the disk of {self._data_dir} is read-only. Try: {REPAIR_DISK}"
+            return Diagnostic(f"the disk of {self._data_dir} is read-only", REPAIR_DISK)
         if free >= LOW_BYTES:
-            return ""
+            return Diagnostic()
         if free == 0 and lacks_inodes(self._data_dir):
-            return f"the disk of {self._data_dir} is full: {NO_INODES}"
+            return Diagnostic(f"the disk of {self._data_dir} is full: {NO_INODES}")
         left = "full" if free < FULL_BYTES else f"almost full ({free / 2**20:.1f} MiB are free)"
-        return f"the disk of {self._data_dir} is {left}: free some space"
+        return Diagnostic(f"the disk of {self._data_dir} is {left}: free some space")
 
     def _free_bytes(self, uid: int | None) -> int:
         """Return the free bytes available to `uid`, or 0 if no inode is left. Raises OSError.

@@ -297,7 +297,7 @@ def test_a_missing_or_old_backup_causes_a_warning(doctor, agent, now_us, days, s
 
 def test_doctor_reports_a_problem_for_each_agent_warning_and_for_a_job_that_has_no_machine(doctor, agent):
     agent.jobs["dump"], agent.stranded = make_job("dump", skip_reason=""), frozenset({"dump"})
-    warnings = (AgentWarning("receivers", "it fails. Try: meshcron notify test me"), AgentWarning("disk", "full"))
+    warnings = (AgentWarning("receivers", "it fails", "meshcron notify test me"), AgentWarning("disk", "full"))
     code, findings = doctor(replace(ALONE, warnings=warnings), [{"name": "me", "last": {"error": "refused"}}])
     assert (code, findings["disk"][:2]) == (1, ("problem", "full"))
     assert findings["receivers"] == ("problem", "it fails", "meshcron notify test me")
@@ -310,6 +310,12 @@ def test_an_agent_that_refuses_the_token_is_not_called_unresponsive(doctor, agen
     code, findings = doctor()
     assert (code, findings["agent"][:2]) == (5, ("not_checked", refusal["message"]))
     assert findings["ports"][1] == "connections to and from members: needs a report from the agent"
+
+
+def test_a_message_that_quotes_a_separator_is_not_cut(doctor):
+    warning = AgentWarning("receivers", "the server says: Busy. Try: later; sorry", "meshcron notify test me")
+    findings = doctor(replace(ALONE, warnings=(warning,)), [{"name": "me", "last": {"error": "Busy"}}])[1]
+    assert findings["receivers"] == ("problem", warning.text, warning.remedy)
 
 
 def test_a_receiver_that_was_never_notified_is_reported_as_not_checked(doctor):

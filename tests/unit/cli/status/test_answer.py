@@ -86,7 +86,7 @@ def test_members_says_why_a_machine_stays_on_without_changing_the_piped_table(cl
 
 def test_members_names_a_machine_that_is_offline_because_its_version_was_refused(cli, agent):
     agent.members += [make_member("laptop", Status=4), make_member("nas", Status=4, refused=True)]
-    assert cli("members").stderr == refused_warning("nas") + "\n"
+    assert cli("members").stderr == f"{refused_warning('nas')}\n"
 
 
 def test_the_status_summary_mentions_pauses(cli, agent):

@@ -26,14 +26,14 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 def test_a_filling_disk_is_reported_as_almost_full_and_then_full(disk: SimpleNamespace) -> None:
     """The space that is reserved for root counts as free only for root."""
     data = DataDisk(Path("/data"))
-    assert (data.is_full(), data.warning()) == (False, "")
+    assert (data.is_full(), str(data.warning())) == (False, "")
     disk.f_bavail = 8
-    assert (data.is_full(), data.warning()) == (
+    assert (data.is_full(), str(data.warning())) == (
         False,
         "the disk of /data is almost full (8.0 MiB are free): free some space",
     )
     disk.f_bavail = 0
-    assert (data.is_full(), data.warning()) == (True, "the disk of /data is full: free some space")
+    assert (data.is_full(), str(data.warning())) == (True, "the disk of /data is full: free some space")
     assert not data.is_full(uid=0)
 
 
@@ -49,19 +49,21 @@ def test_a_disk_with_no_free_inodes_counts_as_full(disk: SimpleNamespace) -> Non
 def test_the_warning_names_inodes_only_if_the_disk_has_free_space(disk: SimpleNamespace) -> None:
     """XFS and ZFS have no free inodes once their space is used up."""
     disk.f_favail = 0
-    assert DataDisk(Path("/data")).warning() == "the disk of /data is full: it has no free inodes; delete some files"
+    assert (
+        str(DataDisk(Path("/data")).warning()) == "the disk of /data is full: it has no free inodes; delete some files"
+    )
     disk.f_bavail = 0
-    assert DataDisk(Path("/data")).warning() == "the disk of /data is full: free some space"
+    assert str(DataDisk(Path("/data")).warning()) == "the disk of /data is full: free some space"
 
 
 def test_a_disk_whose_free_space_cannot_be_read_does_not_count_as_full(tmp_path: Path) -> None:
     """An error from `statvfs` gives its own warning, which tells the operator to check the disk."""
     data = DataDisk(tmp_path / "missing")
     assert not data.is_full()
-    assert "(No such file or directory): check the disk" in data.warning()
+    assert "(No such file or directory): check the disk" in str(data.warning())
 
 
 def test_a_disk_that_is_both_read_only_and_full_is_reported_as_read_only(disk: SimpleNamespace) -> None:
     """Deleting files does not help on a read-only disk."""
     disk.f_flag, disk.f_bavail = os.ST_RDONLY, 0
-    assert DataDisk(Path("/data")).warning() == f"the disk of /data is read-only. Try: {REPAIR_DISK}"
+    assert str(DataDisk(Path("/data")).warning()) == f"the disk of /data is read-only. Try: {REPAIR_DISK}"
