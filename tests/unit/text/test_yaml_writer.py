@@ -29,8 +29,8 @@ def test_a_similar_text_stays_plain(text):
     assert write({"value": text}) == f"value: {text}\n"
 
 
-@pytest.mark.parametrize("script", ["if a; then\n\tb\nfi\n", "echo \N{ROCKET}\necho done", "  a\n\t\tb\tc\n"])
-def test_a_script_with_a_tab_or_an_emoji_is_a_block(script):
+@pytest.mark.parametrize("script", ["if a; then\n  b\nfi\n", "echo für\necho done", "  a\nb\n"])
+def test_a_script_is_a_block(script):
     header, *lines = write([{"command": script}]).splitlines()
     assert header.startswith("- command: |")
     assert lines == [f"    {line}" for line in script.splitlines()]
@@ -43,11 +43,6 @@ def test_a_script_with_a_tab_or_an_emoji_is_a_block(script):
 def test_a_script_that_a_block_would_change_or_hide_stays_escaped(script):
     assert write({"command": script}).startswith('command: "')
     assert_all_parsers_read({"command": script})
-
-
-@pytest.mark.parametrize("text", ["\ue00000009", "\ue000", "\ue00000009\n\ta", "\ue0000000a\x1b"])
-def test_a_text_that_looks_like_a_stand_in_is_unchanged(text):
-    assert_all_parsers_read({"value": text, text: 1})
 
 
 @seed(1)

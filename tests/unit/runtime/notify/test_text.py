@@ -234,3 +234,8 @@ def test_times_are_in_the_zone_of_each_job_unless_the_receiver_has_one(timezone:
 
 def test_a_notification_uses_utc_if_the_sending_machine_lacks_the_time_zone_of_the_job() -> None:
     assert "When: Tue 1 Jan, 00:00 UTC\n" in rendered(replace(FAILED, timezone="Europe/Atlantis"))[1]
+
+
+@pytest.mark.parametrize("sequence", ["\x1b(B\x1b[m", "\x1b[1;31m", "\x1b]0;title\x07", "\x1b7"])
+def test_no_part_of_a_terminal_sequence_remains_in_output(sequence: str) -> None:
+    assert plain(f"done{sequence}\tok") == "done    ok"
