@@ -1,8 +1,6 @@
 """Container jobs in Docker Compose projects: two that both have a service `db`, and one that is renamed."""
 
 import json
-import re
-import shlex
 
 import pytest
 
@@ -60,22 +58,13 @@ def test_container_job_never_runs_in_a_same_named_service_of_another_compose_pro
     assert sorted(status for _, status, _ in results(machine, "dump")) == ["success"] * 4 + ["waiting"]
 
 
-def test_the_advice_names_the_project_of_a_compose_file_and_follows_its_new_name(machines):
+def test_the_advice_follows_the_new_name_of_a_compose_project(machines):
     machine = engines.add_machine(machines, "docker", engines.compose_layer())
     machine.run(clusters.INSTALL)
     directory = "/opt/immich-app"
 
-    def follow(output):
-        machine.run(re.search(r"meshcron set dump --container .*", output)[0])
-        return json.loads(machine.run("meshcron show dump --json"))["container"]
-
-    command = f"cd {directory} && docker compose exec -T db sh -c 'echo $DATA'"
-    added = machine.attempt(f"meshcron add dump @yearly --on {machine.name} --timeout 1h -- {shlex.quote(command)}")
-    assert "--container PROJECT/db" in added.stderr
-
     deploy(machine, directory, name="immich", container_name="postgres")
-    assert "--container immich/db" in machine.attempt("meshcron doctor").stdout
-    assert follow(machine.attempt("meshcron set dump --timeout 2h").stderr) == "immich/db"
+    machine.run(f"meshcron add dump @yearly --on {machine.name} --timeout 1h --container immich/db -- 'echo $DATA'")
     assert machine.run("meshcron run dump --wait").strip() == directory
 
     machine.run(f"cd {directory} && docker compose down")

@@ -119,9 +119,8 @@ def test_containerized_agent_runs_and_stops_jobs_in_other_containers(machines):
 
     command = "docker exec db id -un >/var/backups/all"
     added = host.attempt(f"{meshcron} add dump @yearly --on m1 --timeout 1h -- '{command}'")
-    advised = added.stderr.partition("Try: meshcron ")[2].splitlines()[0]
-    assert advised in host.attempt(f"{meshcron} doctor --json").stdout
-    assert "warning" not in host.run(f"{meshcron} {advised} 2>&1")
+    assert "Try: meshcron set dump --container NAME" in added.stderr
+    host.run(f"{meshcron} set dump --container db --pipe-to 'cat >/var/backups/all' -- 'id -un'")
     host.run(f"{meshcron} run dump --wait")
     assert host.run("cat /var/backups/all") == "app\n"
 

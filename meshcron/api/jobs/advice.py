@@ -12,7 +12,6 @@ from meshcron.api.base.parameters import PAGE, Parameter
 from meshcron.containment import attempt
 from meshcron.domain.model import Job
 from meshcron.pacing import paced
-from meshcron.service.advice.engine_exec import needs_project
 from meshcron.service.advice.remedies import Advice, Level, Style
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import not_checked
@@ -37,13 +36,7 @@ def advice_json(job: Job, advice: Advice, style: Style) -> AdviceJson:
 class AdviceHandler(Handler):
     @operation(Section.JOBS, "viewer", "List likely mistakes in the enabled jobs", *PAGE)
     async def get(self) -> Listing[AdviceJson]:
-        review, jobs = Review(self.context.service, hints=False), _enabled(self)
-        if self.caller.may("editor"):  # a viewer may not list containers
-            await review.list_projects([job async for job in paced(jobs) if self._needs_project(job)])
-        return await _listed(self, jobs, review.of_stored)
-
-    def _needs_project(self, job: Job) -> bool:
-        return bool(attempt(self.job_errors, job.name, needs_project, job))
+        return await _listed(self, _enabled(self), Review(self.context.service, hints=False).of_stored)
 
 
 class ContainerAdviceHandler(Handler):

@@ -25,8 +25,6 @@ SERVICE_LABEL = "com.docker.compose.service"
 """The labels in which Docker Compose and podman-compose store the names of the project and the service."""
 
 ONE_OFF_LABEL = "com.docker.compose.oneoff"
-DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
-FILES_LABEL = "com.docker.compose.project.config_files"
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -55,12 +53,6 @@ class Container(msgspec.Struct, frozen=True):
         """PROJECT/SERVICE, or "" if it is not part of a Compose project."""
         project = self.labels.get(PROJECT_LABEL, "")
         return project + PROJECT_SEPARATOR + self.service if project and self.service else ""
-
-    @property
-    def compose_file(self) -> str:
-        """The path of the first file of its Compose project, or "". podman-compose stores the path as typed."""
-        file = Path(self.labels.get(FILES_LABEL, "").partition(",")[0])
-        return file.name and str(file if file.is_absolute() else Path(self.labels.get(DIRECTORY_LABEL, ""), file.name))
 
     @property
     def is_one_off(self) -> bool:

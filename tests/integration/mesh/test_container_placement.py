@@ -92,7 +92,7 @@ def test_set_warns_that_runs_will_wait_for_an_unavailable_container(voter):
 
 
 def test_add_and_doctor_recommend_the_container_option_over_docker_exec(voter):
-    advice = "meshcron set outside --container db -- pg_dumpall"
+    advice = "meshcron set outside --container NAME"
     assert advice in add(voter, "outside", "--agent", "nas", "--timeout", "1h", command="docker exec db pg_dumpall")
     assert advice in cli("doctor", "--data-dir", voter.directory)
 

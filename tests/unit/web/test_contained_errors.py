@@ -324,7 +324,7 @@ def test_apply_stores_all_jobs_if_the_advice_on_one_fails(api, cluster):
     assert {view.job.schedule for view in cluster.views.values()} == {"@hourly"}
 
 
-@pytest.mark.parametrize("function", ["review.py:Review.of_stored", "engine_exec.py:needs_project"])
+@pytest.mark.parametrize("function", ["review.py:Review.of_stored", "engine_exec.py:unstoppable"])
 def test_the_advice_names_the_job_that_was_not_checked(api, function):
     with failing(f"service/advice/{function}"):
         assert [(row["job"], row["text"]) for row in api("GET", "/v1/advice").json] == [(MARKED, NOT_CHECKED)]

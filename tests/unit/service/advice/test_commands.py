@@ -26,7 +26,7 @@ from tests.unit.service.advice.reviewed import job, messages
 )
 def test_docker_exec_gets_advice_only_if_the_job_must_be_stoppable(command, fields, is_advised):
     found = [remedy_of(one).split()[:5] for one in unstoppable(job(command=command, **fields))]
-    assert found == [["meshcron", "set", "dump", "--container", "db"]] * is_advised
+    assert found == [["meshcron", "set", "dump", "--container", "NAME"]] * is_advised
 
 
 @pytest.mark.parametrize(

@@ -35,14 +35,14 @@ def test_pipefail_stays_inside_sudo():
 
 
 @pytest.mark.parametrize(
-    ("command", "container"),
+    "command",
     [
-        ("sudo docker exec db vacuum", "db"),
-        ("cd /srv && sudo -n docker exec db vacuum", "db"),
-        ("sudo -u app podman exec db vacuum", "NAME"),
-        ("sudo sh -c 'docker exec db dump >/root/a'", "NAME"),
+        "sudo docker exec db vacuum",
+        "cd /srv && sudo -n docker exec db vacuum",
+        "sudo -u app docker exec db vacuum",
+        "sudo sh -c 'docker exec db dump >/root/a'",
     ],
 )
-def test_docker_exec_is_converted_only_if_sudo_just_gives_access_to_the_engine(command, container):
+def test_the_advice_on_docker_exec_says_that_a_container_job_cannot_use_sudo(command):
     (found,) = messages([], command=command, timeout="1h")
-    assert f"Try: meshcron set dump --container {container} " in found
+    assert "needs an agent that can use docker without sudo" in found
