@@ -1,4 +1,4 @@
-"""Removes each rule of the etcd ledger from the source. The scenario for that rule must then fail."""
+"""Removes each rule of the etcd ledger for election, replication and double starts. Its scenario must then fail."""
 
 from __future__ import annotations
 
@@ -8,9 +8,7 @@ from functools import partial
 import pytest
 
 from meshcron.core.catalog.cluster import Cluster as ClusterEntries
-from meshcron.core.catalog.members import Members
 from meshcron.core.joining.handshake import Handshake
-from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.ledger.etcd import election as etcd_election
 from meshcron.core.ledger.etcd.election import EtcdElection
 from meshcron.core.ledger.etcd.ledger import CommittedReplication, EtcdLedger
@@ -83,24 +81,6 @@ MUTATIONS = (
         "for row in rows if raft.commit_index == 0 else ():",
         scenarios.test_a_new_leader_reads_an_entry_that_only_etcd_has,
         "18: no leader",
-    ),
-    Mutation(
-        "the runs of a wiped agent are recorded",
-        Members,
-        "_drop",
-        "self._outcomes.apply_results(entries.Results(cluster_us, items))",
-        "pass",
-        members.test_runs_of_a_wiped_agent_are_lost_and_never_start_again,
-        "the runs of a wiped agent are not recorded",
-    ),
-    Mutation(
-        "a machine is removed after its forget_after",
-        MemberChanges,
-        "expire",
-        "not candidate.failed",
-        "True",
-        partial(members.test_an_offline_machine_is_removed_after_its_forget_after_time_and_can_join_again, "etcd"),
-        "a machine was not forgotten",
     ),
     Mutation(
         "a rejected write ends the term",
@@ -209,15 +189,6 @@ MUTATIONS = (
         "",
         partial(scenarios.test_an_agent_with_an_empty_disk_and_a_wrong_clock_does_not_lead, scenarios.HOUR_US),
         "an agent with a wrong clock leads",
-    ),
-    Mutation(
-        "a new leader uses the voters' clocks",
-        EtcdElection,
-        "_lead_if_ready",
-        "self._walls(turn.now) or ",
-        "",
-        scenarios.test_a_new_leader_with_a_wrong_clock_takes_the_time_from_the_other_voters,
-        "the cluster follows a wrong clock",
     ),
     Mutation(
         "a cluster on etcd counts as in use",

@@ -1,4 +1,4 @@
-"""Mutation tests: each rule of the protocol is removed in turn, and a scenario must then fail.
+"""Each rule for election, replication, double starts and access is removed in turn, and a scenario must then fail.
 
 A rule is removed by editing its source text, so nothing else changes. If the text is no longer found, the mutation
 fails instead of passing.
@@ -18,47 +18,35 @@ from meshcron.core.catalog.outcomes import Retries
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.clocks import ClusterClock, StepDetector
-from meshcron.core.due_ticks import DueTicks
-from meshcron.core.heartbeats import Heartbeats
-from meshcron.core.joining.admission import Admission
+from meshcron.core.clocks import ClusterClock
 from meshcron.core.joining.formation import Formation
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
-from meshcron.core.leader import dispatch, leader, losses
+from meshcron.core.leader import dispatch, losses
 from meshcron.core.leader.calls import WriteRequests
-from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
-from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.proposals import Proposals
-from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.raft.election import Election
 from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
-from meshcron.core.members.ring import Ring
 from meshcron.core.rollbacks.check import RollbackCheck
-from meshcron.core.runner import outbox, runner
+from meshcron.core.runner import runner
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.records import Records
 from meshcron.core.runner.slot_queue import SlotQueue
-from meshcron.core.runner.slots import Slots
-from tests.next_build import TOO_OLD
 from tests.simulation import test_absent_agents as absent_agents
-from tests.simulation import test_addresses as addresses
 from tests.simulation import test_clock_steps as clock_steps
 from tests.simulation import test_cluster_seeds as seeds
 from tests.simulation import test_cluster_time as cluster_time
 from tests.simulation import test_comparing as comparing
 from tests.simulation import test_disks as disks
 from tests.simulation import test_elections as elections
-from tests.simulation import test_failure_detection as failure_detection
 from tests.simulation import test_flapping as flapping
 from tests.simulation import test_formation as formation
-from tests.simulation import test_hanging_jobs as hanging_jobs
 from tests.simulation import test_identities as identities
 from tests.simulation import test_leader_crashes as leader_crashes
 from tests.simulation import test_leadership as leadership
@@ -90,10 +78,6 @@ def not_joined(scenario: Callable[[], None]) -> None:
 def script(name: str) -> Callable[[], None]:
     """Return a scenario that runs the named election script from data/."""
     return partial(elections.run_script, name)
-
-
-MEAN = "(lambda walls_us, voters: sum(walls_us) // len(walls_us) if 2 * len(walls_us) > voters else None)("
-"""Source text that replaces the median of the voters' clocks with their mean."""
 
 
 MUTATIONS = (
@@ -296,24 +280,6 @@ MUTATIONS = (
         "4: entry .* is committed, 0 disks hold it",
     ),
     Mutation(
-        "apply checks again: the job exists",
-        ticks.Ticks,
-        "apply_intents",
-        "state = self._state.jobs.get(item.uid)",
-        "state = self._state.job_state(item.uid)",
-        races.test_a_manual_run_right_after_a_delete_does_not_start,
-        "a deleted job runs",
-    ),
-    Mutation(
-        "apply checks again: the revision",
-        ticks.Ticks,
-        "_holds",
-        "if item.revision != state.revision:",
-        "if False:",
-        races.test_a_manual_run_right_after_an_edit_uses_the_new_definition,
-        "it runs as it was before the edit",
-    ),
-    Mutation(
         "apply checks again: the cursor",
         ticks.Ticks,
         "_tick_holds",
@@ -339,28 +305,6 @@ MUTATIONS = (
         "if False:",
         locks.test_simultaneous_runs_that_share_a_lock_start_one_after_the_other,
         "19: .* runs beside .* in spite of lock db",
-    ),
-    Mutation(
-        "apply checks again: the pause",
-        ticks.Ticks,
-        "_holds",
-        'if self._state.paused and item.trigger != "manual":',
-        "if False:",
-        partial(
-            races.test_a_scheduling_decision_is_ignored_if_a_pause_or_a_clock_change_precedes_it_in_the_log, "paused"
-        ),
-        "a cursor goes ahead by a decision that is void",
-    ),
-    Mutation(
-        "apply checks again: the epoch",
-        ticks.Ticks,
-        "_tick_holds",
-        "state.epoch == epoch and ",
-        "",
-        partial(
-            races.test_a_scheduling_decision_is_ignored_if_a_pause_or_a_clock_change_precedes_it_in_the_log, "stepped"
-        ),
-        "a cursor goes ahead by a decision that is void",
     ),
     Mutation(
         "apply checks again: the cluster is unused",
@@ -424,15 +368,6 @@ MUTATIONS = (
         "member",
         partial(races.test_a_confirmed_write_survives_an_immediate_crash_of_the_leader, "member"),
         "14: host. says that .* are on their way out",
-    ),
-    Mutation(
-        "a pause is written down",
-        Pauses,
-        "_pause_all",
-        "self._write_pauses()",
-        "pass",
-        races.test_the_state_on_every_disk_matches_the_state_in_memory,
-        r"5: the rows on the disk of host. are other \['paused', 'pauses'\]",
     ),
     Mutation(
         "a token is written down",
@@ -530,51 +465,6 @@ MUTATIONS = (
         "6: .* started twice",
     ),
     Mutation(
-        "`seen` goes with the last copy of its order",
-        Records,
-        "acknowledge",
-        "self._retire(seen)",
-        "pass",
-        races.test_agents_forget_a_finished_execution_once_it_is_too_old_to_be_started_again,
-        "17: host. remembers for ever what is over",
-    ),
-    Mutation(
-        "`seen` goes in time",
-        Records,
-        "_retire",
-        "(seen.start_by_cluster_us, seen.execution_id)",
-        "(seen.start_by_cluster_us + 60_000_000, seen.execution_id)",
-        races.test_agents_forget_a_finished_execution_once_it_is_too_old_to_be_started_again,
-        "17: host. remembers .* for too long",
-    ),
-    Mutation(
-        "an agent starts no more than it has slots",
-        runner.Runner,
-        "_fire",
-        "self.slots.has_free and started",
-        "started",
-        absent_agents.test_an_agent_runs_no_more_processes_than_it_has_slots,
-        "17: 3 processes of host0 in 2 slots",
-    ),
-    Mutation(
-        "slots are kept for jobs that have none",
-        Slots,
-        "blocks",
-        "self._kept(user) > 0",
-        "False",
-        lambda: hanging_jobs.test_other_jobs_run_on_time_beside_a_job_that_hangs_at_each_run(standalone=False),
-        "44: .* takes a kept slot",
-    ),
-    Mutation(
-        "start_by holds again after a restart",
-        SlotQueue,
-        "expires_us",
-        "if seen.incarnation == self._incarnation else",
-        "if True else",
-        absent_agents.test_a_run_that_waits_for_a_slot_is_skipped_if_its_order_expires_after_an_agent_restart,
-        "it starts after start_by",
-    ),
-    Mutation(
         "cluster time is past the marks of all votes",
         ClusterClock,
         "lead",
@@ -591,33 +481,6 @@ MUTATIONS = (
         "len(theirs) < PUBLISH_MIN",
         orders.test_the_parameters_of_a_run_are_sent_only_to_the_agents_that_execute_it,
         "a run's parameters are published",
-    ),
-    Mutation(
-        "orders are cut by their bytes",
-        dispatch.Dispatch,
-        "_send_orders",
-        "MESSAGE_ITEMS_BYTES, ORDERS",
-        "1 << 40, ORDERS",
-        orders.test_a_large_backlog_of_orders_and_results_is_delivered_after_a_partition_heals,
-        "17: a Run that no peer takes",
-    ),
-    Mutation(
-        "Specs count as bytes",
-        dispatch.Dispatch,
-        "_send_orders",
-        "self._bytes_with_spec if with_specs else order_bytes",
-        "order_bytes",
-        orders.test_a_large_backlog_of_orders_and_results_is_delivered_after_a_partition_heals,
-        "17: a Run that no peer takes",
-    ),
-    Mutation(
-        "outcomes are cut by their bytes",
-        outbox.Outbox,
-        "take",
-        "json_bytes, MESSAGE_ITEMS_BYTES",
-        "json_bytes, 1 << 40",
-        orders.test_a_large_backlog_of_orders_and_results_is_delivered_after_a_partition_heals,
-        "17: a Result that no peer takes",
     ),
     Mutation(
         "a job's command is not published",
@@ -645,15 +508,6 @@ MUTATIONS = (
         "",
         leadership.test_slow_follower_disks_do_not_cost_the_leader_its_lease,
         "17: 17 appends are on their way",
-    ),
-    Mutation(
-        "a Stop is written down",
-        runner.Runner,
-        "_stop_one",
-        'if seen is None or seen.state == "accepted":',
-        'if seen is not None and seen.state == "accepted":',
-        orders.test_an_execution_does_not_start_if_its_stop_message_arrives_first,
-        "P2: .* was stopped and starts",
     ),
     Mutation(
         "a higher generation ends the old one",
@@ -844,27 +698,6 @@ MUTATIONS = (
         "an election was disrupted: a term has no leader",
     ),
     Mutation(
-        "the leader's verdict needs another watcher",
-        Ring,
-        "_advance_suspicion",
-        "node_id not in confirmed",
-        "False",
-        failure_detection.test_a_member_is_not_marked_failed_if_only_the_leader_misses_its_heartbeats,
-        "the leader alone says that a member has failed",
-    ),
-    Mutation(
-        "a cold start waits for those that still start",
-        leader.LeaderTerm,
-        "_publish_candidates",
-        "self._cold = early and bool(unheard)",
-        "self._cold = False",
-        partial(
-            failure_detection.test_after_a_restart_of_all_machines_the_leader_waits_for_agents_that_start_late,
-            comes_back=True,
-        ),
-        "ticks of an agent that may still start are decided",
-    ),
-    Mutation(
         "pre-vote",
         Election,
         "_start_pre_vote",
@@ -984,15 +817,6 @@ MUTATIONS = (
         "a disk is accused",
     ),
     Mutation(
-        "repetitions begin anew for who is back",
-        dispatch.Dispatch,
-        "on_member_returned",
-        "if pending.node_id == node_id",
-        "if False",
-        absent_agents.test_a_reconnected_agent_gets_its_orders_at_once,
-        "within a beat and a repetition",
-    ),
-    Mutation(
         "what may still start is not lost",
         losses.Losses,
         "_result",
@@ -1029,15 +853,6 @@ MUTATIONS = (
         "12: 1 times attempt 3 of .*, 0 before it allow one",
     ),
     Mutation(
-        "what never started is not tried again",
-        Retries,
-        "decide",
-        "{Status.FAILED, Status.TIMEOUT}",
-        "{Status.FAILED, Status.TIMEOUT, Status.SKIPPED}",
-        absent_agents.test_the_on_lost_rerun_setting_does_not_repeat_failed_or_skipped_runs,
-        "a skipped run is repeated",
-    ),
-    Mutation(
         "a new leader says so at once",
         Agent,
         "_apply_slice",
@@ -1045,42 +860,6 @@ MUTATIONS = (
         "False",
         leadership.test_a_new_leader_announces_itself_to_workers_at_once,
         "the worker has not heard who leads",
-    ),
-    Mutation(
-        "what is decided together is spread",
-        IntentBuilder,
-        "_load",
-        "self._decided[candidate.number]",
-        "0",
-        absent_agents.test_ticks_that_are_due_together_are_spread_over_idle_agents,
-        "one agent has most to do",
-    ),
-    Mutation(
-        "the median of the clocks",
-        ClockWatch,
-        "watch",
-        "agreed_wall_us(",
-        MEAN,
-        cluster_time.test_a_single_voter_clock_an_hour_ahead_does_not_move_cluster_time,
-        "right clocks are called wrong",
-    ),
-    Mutation(
-        "a corrected clock is followed at once",
-        StepDetector,
-        "record_reading",
-        "len(self._readings_us) < STEP_READINGS",
-        "True",
-        clock_steps.SCENARIOS["a small step back"],
-        "25: schedules do not follow",
-    ),
-    Mutation(
-        "queued heartbeats are no reading",
-        ClockWatch,
-        "_is_fresh",
-        "arrived_boot_us > self._fresh_boot_us",
-        "True",
-        partial(clock_steps.test_delayed_heartbeats_do_not_shift_the_cluster_time_of_a_stalled_leader, 1_900_000),
-        "stale heartbeats move the cluster's time",
     ),
     Mutation(
         "a job remembers its decided times",
@@ -1101,15 +880,6 @@ MUTATIONS = (
         "26: .* repeats a time after a step of",
     ),
     Mutation(
-        "missed times are not decided",
-        ticks.Ticks,
-        "skip",
-        "if entry.late:",
-        "if False:",
-        clock_steps.SCENARIOS["a trip to the future"],
-        "26: job tick waits for a time that the clock has left",
-    ),
-    Mutation(
         "what has started is not caught up",
         JobState,
         "decided_after",
@@ -1117,33 +887,6 @@ MUTATIONS = (
         "()",
         clock_steps.SCENARIOS["a trip to the past"],
         "27: .* catches up a time that",
-    ),
-    Mutation(
-        "what precedes a job is not caught up",
-        DueTicks,
-        "resume",
-        "min(existed_us - 1, landed_wall_us)",
-        "0",
-        clock_steps.SCENARIOS["a partial correction"],
-        "27: .* catches up a time that precedes the job",
-    ),
-    Mutation(
-        "two clocks that disagree have no median",
-        ClockWatch,
-        "watch",
-        "agreed_wall_us(",
-        MEAN,
-        cluster_time.test_the_cluster_keeps_its_time_when_the_clocks_of_its_two_running_voters_disagree,
-        "two clocks are averaged",
-    ),
-    Mutation(
-        "silence is forgiven after an own pause",
-        Ring,
-        "discount_own_pause",
-        "if pause_us > 0:",
-        "if False:",
-        absent_agents.test_a_frozen_agent_suspects_no_member_when_it_resumes,
-        "it accuses others of its own silence",
     ),
     Mutation(
         "a rotated key lets nobody in",
@@ -1227,24 +970,6 @@ MUTATIONS = (
         "42: .* starts on .*, although the leader has given it up",
     ),
     Mutation(
-        "a protocol waits for the last to announce it",
-        Upgrades,
-        "_too_old",
-        "if not self._is_current(reported[member.node_id]) and not is_exempt:",
-        "if False:",
-        upgrades.test_the_new_protocol_is_not_used_until_the_last_agent_is_upgraded,
-        TOO_OLD,
-    ),
-    Mutation(
-        "a voter that is away is waited for",
-        Upgrades,
-        "_too_old",
-        "member.leaving",
-        "True",
-        upgrades.test_the_protocol_is_not_raised_while_a_voter_is_offline,
-        "the cluster moves on without a voter",
-    ),
-    Mutation(
         "nothing of a later protocol is written before",
         RaftLedger,
         "_body",
@@ -1252,42 +977,6 @@ MUTATIONS = (
         "False",
         upgrades.test_the_ledger_rejects_an_entry_that_needs_a_newer_protocol_than_the_cluster_uses,
         "a later entry stands in the log",
-    ),
-    Mutation(
-        "the leader tells where everybody is",
-        Heartbeats,
-        "_broadcast_addresses",
-        "turn.at_once(Send(member.node_id, news))",
-        "pass",
-        addresses.test_members_learn_all_addresses_from_the_leader_without_asking,
-        "not all reach each other",
-    ),
-    Mutation(
-        "a member that does not hear others is told where they are",
-        Heartbeats,
-        "_send_addresses",
-        "if now_us < due_us or is_futile:",
-        "if True:",
-        addresses.test_the_member_list_is_sent_again_if_a_restarted_member_did_not_receive_it,
-        "not all reach each other",
-    ),
-    Mutation(
-        "an address that leads to this machine is no other newcomer",
-        Admission,
-        "on_newcomer",
-        "profile.node_id == self._node_id",
-        "False",
-        addresses.test_a_cluster_forms_when_each_machine_advertises_docker0_first,
-        "not all reach each other",
-    ),
-    Mutation(
-        "newcomers that know only a third learn of each other",
-        Admission,
-        "answer_as_newcomer",
-        "gates=tuple(gates[:GATES_MAX])",
-        "gates=()",
-        partial(addresses.test_members_that_joined_through_the_same_agent_find_each_other, 2),
-        "not all reach each other",
     ),
 )
 

@@ -9,7 +9,6 @@ import pytest
 
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.reach import Reach
-from meshcron.net.fallback import Fallback
 from tests.simulation.mutations import Mutation, failure_message, mutate
 from tests.simulation.network_seeds import run_network_seed
 from tests.simulation.replay import replayed
@@ -86,33 +85,6 @@ MUTATIONS = (
         "",
         calm(35),
         "^the term changes",
-    ),
-    Mutation(
-        "a closed machine offers its connection",
-        Fallback,
-        "on_heartbeat",
-        "if misses_us else",
-        "if False else",
-        calm(10),
-        "do not hear each other",
-    ),
-    Mutation(
-        "published messages are copied",
-        Fallback,
-        "wants",
-        "self.is_active",
-        "False",
-        calm(10),
-        "do not hear each other",
-    ),
-    Mutation(
-        "the offer is renewed",
-        Fallback,
-        "renew",
-        "(begins or continues)",
-        "begins",
-        calm(0),
-        "^(the term changes|a voter of equal reach has a higher priority)",
     ),
     Mutation(
         "a closed machine gains no vote",

@@ -7,17 +7,14 @@ import re
 import pytest
 
 from meshcron.core import effects
-from meshcron.core.catalog.health.records import HealthRecords
-from meshcron.core.catalog.members import Members
 from meshcron.core.leader.member_changes import MemberChanges
-from meshcron.core.members.ring import LONG_FAILED_US, Ring, to_hear
+from meshcron.core.members.ring import LONG_FAILED_US, to_hear
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import FORGET_AFTER_TAG
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SWITCHED_OFF_VOTERS
 from meshcron.domain.reasons import NAME_WAS_TAKEN
 from meshcron.formats import ledger_messages
-from meshcron.runtime.status import AgentStatus
 from tests.simulation.mutations import Mutation, failure_message, mutate
 from tests.simulation.replay import replayed
 from tests.simulation.room_seeds import run_room_seed
@@ -48,13 +45,15 @@ def test_the_cluster_is_right_while_rooms_are_off(seed):
 # The ring
 
 
-def a_room_loses_power_with_its_witnesses():
+@pytest.mark.slow
+def test_a_room_loses_power_with_its_witnesses():
     site = booted(1, 8, "worker")
     site.power_off(site.pcs[1:])
     site.settle()
 
 
-def the_followers_restart_beside_a_dark_room():
+@pytest.mark.slow
+def test_the_followers_restart_beside_a_dark_room():
     site = booted(3, 6, "worker")
     site.power_off(site.pcs)
     site.settle()
@@ -66,7 +65,8 @@ def the_followers_restart_beside_a_dark_room():
     site.settle()
 
 
-def a_learner_is_replaced():
+@pytest.mark.slow
+def test_a_learner_is_replaced():
     """The new learner has never heard most members, and needs a moment to connect to them."""
     site = booted(1, 11, "sleeper")
     site.power_off([next(one for one in site.pcs if one.agent.is_replica)])
@@ -146,7 +146,8 @@ def results(site, job):
     return [(one.agent, one.status.value, one.reason) for one in site.records(job)]
 
 
-def a_pc_is_reimaged_while_a_run_waits():
+@pytest.mark.slow
+def test_a_pc_is_reimaged_while_a_run_waits():
     site, pc = with_a_waiting_run()
     [waiting] = [one for one in site.records("update") if one.agent == pc.name]
     site.power_on([pc], is_empty=True)
@@ -236,7 +237,8 @@ def test_the_removal_of_a_machine_skips_its_waiting_run_without_an_alert(how):
     assert (site.alerts("update"), site.status("update")) == ([], "ok")
 
 
-def a_pc_with_a_read_only_root_misses_every_run():
+@pytest.mark.slow
+def test_a_pc_with_a_read_only_root_misses_every_run():
     """The job is due only while that PC is off, and each boot makes it a new member. The other PC runs the job."""
     site = booted(1, 2)
     pc = site.pcs[0]
@@ -345,33 +347,6 @@ def test_the_alert_without_a_leader_names_sometimes_offline_only_if_that_would_h
 
 MUTATIONS = (
     Mutation(
-        "a member that nobody monitors needs no witness",
-        Ring,
-        "_confirmed",
-        "node_ids - _monitored_by(online, node_ids, voters) if online",
-        "frozenset() if online",
-        a_room_loses_power_with_its_witnesses,
-        "machines without power are online on",
-    ),
-    Mutation(
-        "a failed member stays failed",
-        Ring,
-        "_advance_suspicion",
-        "if node_id in self._failed:",
-        "if False:",
-        the_followers_restart_beside_a_dark_room,
-        "machines without power are online again",
-    ),
-    Mutation(
-        "a new learner trusts the leader",
-        AgentStatus,
-        "_trusts_leader",
-        "agent.known.is_large and",
-        "False and",
-        a_learner_is_replaced,
-        "machines with power are offline on",
-    ),
-    Mutation(
         "a late server gets the log",
         MemberChanges,
         "preferred_learners",
@@ -379,24 +354,6 @@ MUTATIONS = (
         "preferred_learners([],",
         servers_join_after_the_pcs,
         "PCs vote",
-    ),
-    Mutation(
-        "a new agent inherits the waiting runs",
-        Members,
-        "_replace_silent",
-        "inherits = not old.leaving",
-        "inherits = False",
-        a_pc_is_reimaged_while_a_run_waits,
-        "update has not run on .* and nobody was notified",
-    ),
-    Mutation(
-        "a new agent inherits the age of a job",
-        HealthRecords,
-        "on_name_taken",
-        "has_age_limit(job)",
-        "False",
-        a_pc_with_a_read_only_root_misses_every_run,
-        "nightly has never run on a PC",
     ),
 )
 

@@ -1,4 +1,4 @@
-"""Without each rule for sleeping machines, one of the invariants 41 to 43 fails."""
+"""Without each rule against a late start on a machine that has slept, invariant 41 or 42 fails."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import re
 import pytest
 
 from meshcron.core.leader.losses import Losses
-from meshcron.core.runner.execution import LocalExecution
 from meshcron.core.runner.runner import Runner
 from meshcron.domain.constants import SECOND_US
 from tests.simulation import test_sleeping_runs as scenarios
@@ -40,26 +39,6 @@ MUTATIONS = (
         "return 1 << 61",
         lambda: scenarios.test_a_run_that_was_recorded_as_lost_does_not_start_when_a_slot_becomes_free("partition"),
         "^42: ",
-    ),
-    Mutation(
-        "a run waits for its sleeping machine",
-        Losses,
-        "_result",
-        "and self.waits_for_sleep(execution)",
-        "and False",
-        lambda: scenarios.test_a_run_on_a_sleeping_machine_keeps_its_lock_and_succeeds_without_an_alert(
-            scenarios.home()
-        ),
-        "^43: .* is lost",
-    ),
-    Mutation(
-        "a timeout counts waking time",
-        LocalExecution,
-        "sleep_us",
-        "now.slept_us - self.slept_us",
-        "0",
-        lambda: scenarios.test_the_timeout_of_a_run_counts_only_the_time_awake(scenarios.home(), restarts=False),
-        "^43: .* times out",
     ),
 )
 

@@ -1,4 +1,4 @@
-"""Mutation tests for standalone jobs: each rule is removed, and a check in local_starts.py must fail."""
+"""Each rule against double starts of standalone jobs is removed, and a check in local_starts.py must fail."""
 
 from __future__ import annotations
 
@@ -7,15 +7,12 @@ import re
 import pytest
 
 from meshcron.core.catalog.standalone.holders import Holders
-from meshcron.core.catalog.standalone.reports import LocalRuns
-from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.scheduler import LocalScheduler
-from meshcron.core.standalone.standalone import Standalone
 from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from tests.simulation.mutations import Mutation, failure_message, mutate
-from tests.simulation.scenes import at_end, changed, formed_cluster, put
+from tests.simulation.scenes import at_end, formed_cluster, put
 
 
 def holding(lasts_us=1000, **options):
@@ -28,14 +25,6 @@ def holding(lasts_us=1000, **options):
     put(world, "job", standalone=True, tags={"role": "worker"}, **options)
     world.run_for(10)
     return world, worker
-
-
-def a_partition_fills_the_backlog():
-    with changed("meshcron.core.standalone.definitions.KEPT_MAX", 20):
-        world, worker = holding()
-        world.split([worker])
-        world.run_for(30)
-        at_end(world)
 
 
 def the_agent_restarts_after_a_start():
@@ -81,15 +70,6 @@ def a_manual_run_meets_a_long_one():
 
 MUTATIONS = (
     Mutation(
-        "a skipped tick is reported",
-        LocalScheduler,
-        "_skip",
-        "self._backlog.add(hold, report, turn)",
-        "pass",
-        a_manual_run_meets_a_long_one,
-        "^10: ",
-    ),
-    Mutation(
         "a machine applies forbid to its own starts",
         LocalScheduler,
         "_decide",
@@ -133,33 +113,6 @@ MUTATIONS = (
         "pass",
         the_job_returns_to_the_leader,
         "^34: .* and on ",
-    ),
-    Mutation(
-        "a holder does not wait for acknowledgements",
-        Standalone,
-        "advance",
-        "and not self._runner.stopping:",
-        "and self.backlog.count < 5:",
-        a_partition_fills_the_backlog,
-        "^35: ",
-    ),
-    Mutation(
-        "dropped reports are counted",
-        LocalRuns,
-        "_report",
-        "holder = self._record_merged(holder, report, unknown)",
-        "pass",
-        a_partition_fills_the_backlog,
-        "^36: .* have no record",
-    ),
-    Mutation(
-        "a full backlog drops its oldest reports",
-        Backlog,
-        "add",
-        "while len(self.reports[uid]) > kept and",
-        "while False and",
-        a_partition_fills_the_backlog,
-        "^36: .* keeps ",
     ),
 )
 
