@@ -11,6 +11,7 @@ from meshcron.web import routes as web
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api-routes.md"
 MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
+
 def reference() -> str:
     """One table, grouped by section. Routes with the same role and description share a row."""
     rows: dict[Section, dict[str, list[str]]] = {section: {} for section in Section}
@@ -24,6 +25,7 @@ def reference() -> str:
     for section, found in rows.items():
         lines += [f"| **{section}** | | |", *(f"| {', '.join(routes)} | {rest} |" for rest, routes in found.items())]
     return "\n".join(lines) + "\n"
+
 
 def page() -> str:
     """The expected content of the page."""

@@ -7,19 +7,11 @@ from pathlib import Path
 
 import click
 
-from meshcron.cli.base.groups import COMMON_OPTIONS
-from meshcron.cli.jobs.job_options import settings
 from meshcron.cli.root import SECTIONS, root
-from meshcron.config import KEYS
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "cli.md"
 START = "<!-- Generated: scripts/manual -->\n"
 END = "<!-- End of the generated part -->\n"
-
-JOB_OPTIONS = ("[job options](job-fields.md)", {one.opts[0] for one in click.command()(settings(lambda: None)).params})
-KEY_OPTIONS = ("[configuration keys](configuration.md#keys)", {key.flag for key in KEYS.values()})
-LINKED = {"add": JOB_OPTIONS, "set": JOB_OPTIONS, "up": KEY_OPTIONS}
-"""Commands with options that another page describes: the link, and those options."""
 
 
 def commands(name: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
@@ -33,18 +25,8 @@ def commands(name: str, command: click.Command) -> Iterator[tuple[str, click.Com
 
 def row(name: str, command: click.Command) -> str:
     context = click.Context(command)
-    link, linked = LINKED.get(name, ("", set()))
     arguments = [one.make_metavar(context) for one in command.params if isinstance(one, click.Argument)]
-    options = [
-        f"`{'/'.join([*one.opts, *one.secondary_opts])}`"
-        for one in command.params
-        if isinstance(one, click.Option) and not one.hidden and one.opts[0] not in {*COMMON_OPTIONS, *linked}
-    ]
-    cells = (
-        f"`{' '.join([name, *arguments])}`",
-        command.get_short_help_str(200),
-        ", ".join(filter(None, [*options, link])),
-    )
+    cells = (f"`{' '.join([name, *arguments])}`", command.get_short_help_str(200))
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
 
 
@@ -52,7 +34,7 @@ def reference() -> str:
     """One table for each section of `meshcron --help`."""
     lines = []
     for title, entries in SECTIONS.items():
-        lines += ["", f"### {title}", "", "| command | description | options |", "|---|---|---|"]
+        lines += ["", f"### {title}", "", "| command | description |", "|---|---|"]
         lines += [row(*one) for name in entries for one in commands(name, root.get_command(click.Context(root), name))]
     return "\n".join(lines) + "\n\n"
 
