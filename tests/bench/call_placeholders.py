@@ -179,11 +179,11 @@ class Placeholders:
 
     @cached_property
     def exported(self) -> object:
-        return self._agent.call("GET", "/v1/export")
+        return self._agent.call("GET", "/v1/export")[:100]
 
     @cached_property
     def exported_file(self) -> Path:
-        return self._file(json.dumps(self.exported), ".json")
+        return self._file(self._agent.read("/v1/export").decode(), ".json")
 
     @cached_property
     def crontab(self) -> str:

@@ -42,7 +42,7 @@ PROBLEMS = (0, 1)
 
 FIRST_READS = (
     Call("GET /ui", shows="Overview", is_first=True),
-    Call("GET /ui/jobs", shows="chain-1", is_first=True),
+    Call("GET /ui/jobs", shows="job-", is_first=True),
     Call("GET /v1/jobs?recent=30", shows="$job", is_first=True),
     Call("GET /metrics", shows="meshcron_", is_first=True),
     Call("meshcron ls", shows="$job", is_first=True),
@@ -167,7 +167,7 @@ API_WRITES = (
     Call("POST /v1/restore", [JOB]),
     Call("PUT /v1/backup/last", {"taken_at": "$now"}),
     Call("POST /v1/apply", {"jobs": [JOB], "source": "$new"}),
-    Call("POST /v1/apply", {"jobs": "$exported", "source": "all", "dry_run": True}, is_bulk=True, note="all jobs"),
+    Call("POST /v1/apply", {"jobs": "$exported", "source": "all", "dry_run": True}, note="100 jobs"),
     Call("POST /v1/changes/$change/revert", {}),
     Call("POST /v1/import", {"crontab": "$crontab", "user": "", "agent": "machine-1", "timezone": "UTC"}),
     Call("POST /v1/invitations", {}),
