@@ -15,11 +15,9 @@ from meshcron.errors import UnknownExecution
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
-PAGE_ROWS = 20
-"""Executions read at once in search of the newest finished run."""
-
-PAGES_MAX = 5
-"""The search stops after this many pages. An older run says little about the state of the job."""
+PAGES = ((0, 2), (2, 18), (20, 80))
+"""The offset and length of each page of executions that is searched for the newest finished run. It is nearly always
+the first execution. A run beyond the last page says little about the state of the job."""
 
 KNOWN_MAX = 100_000
 """How many results are cached. Each takes about 300 bytes."""
@@ -125,8 +123,8 @@ class LastRuns:
     def _finished_runs(self, uid: int) -> Iterator[list[Execution]]:
         """The executions of each run that has no open execution and no pending retry, newest run first."""
         seen = set[str]()
-        for page in range(PAGES_MAX):
-            some = self._service.history(filters={"uid": uid, "live": True}, offset=page * PAGE_ROWS, limit=PAGE_ROWS)
+        for offset, length in PAGES:
+            some = self._service.history(filters={"uid": uid, "live": True}, offset=offset, limit=length)
             for run_id in dict.fromkeys(
                 execution.run_id for execution in some if _ran(execution) and execution.run_id not in seen
             ):
@@ -136,7 +134,7 @@ class LastRuns:
                         yield self._service.run(run_id)
                     except UnknownExecution:  # it was just pruned
                         return
-            if len(some) < PAGE_ROWS:
+            if len(some) < length:
                 return
 
 

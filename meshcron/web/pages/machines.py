@@ -128,9 +128,11 @@ class MachinesPage(Page):
         since = {"agent": machine, "since_wall_us": now_us - DAY_US}
         newest = {execution.id: execution for execution in service.history(filters=since, limit=NEWEST_MAX)}
         found = dict(newest)
-        for status in MARKED:
-            marked = service.history(filters=since | {"status": Status(status)}, limit=NEWEST_MAX)
-            found |= {execution.id: execution for execution in marked}
+        if len(newest) == NEWEST_MAX:  # these queries pass over the failures of all machines
+            older = since | {"until_wall_us": min(execution.scheduled_wall_us for execution in newest.values())}
+            for status in MARKED:
+                marked = service.history(filters=older | {"status": Status(status)}, limit=NEWEST_MAX)
+                found |= {execution.id: execution for execution in marked}
         runs = []
         ordered = sorted(found.values(), key=lambda execution: (-execution.scheduled_wall_us, execution.run_id))
         for _, group in groupby(ordered, key=lambda execution: execution.run_id):
