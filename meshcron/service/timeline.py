@@ -239,10 +239,15 @@ def _attempt(part: Part) -> Attempt:
     return Attempt(part.attempt, part.node_id, part.status, part.is_gap, part.awaits_agent)
 
 
+def usual_runs(runs: Iterable[RunSummary]) -> list[RunSummary]:
+    """A job's recent successful runs. `runs`: newest first."""
+    timed = (run for run in runs if run.status == "success" and not (run.until_us or run.is_backfill))
+    return list(islice(timed, USUAL_RUNS))
+
+
 def usual_us(runs: Iterable[RunSummary]) -> int:
     """The median duration of a job's recent successful runs; 0 if there are none."""
-    timed = (run for run in runs if run.status == "success" and not (run.until_us or run.is_backfill))
-    good = [run.took_us(0) for run in islice(timed, USUAL_RUNS)]
+    good = [run.took_us(0) for run in usual_runs(runs)]
     return int(median(good)) if good else 0
 
 

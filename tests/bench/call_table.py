@@ -176,6 +176,7 @@ API_WRITES = (
     Call("PUT /v1/calendars/$new", {"text": "$days"}),
     Call("DELETE /v1/calendars/$calendar"),
     Call("POST /v1/pause", {"jobs": ["$spare"]}),
+    Call("POST /v1/toggle", {"jobs": ["$spare"], "disabled": True}),
     Call("POST /v1/unpause", {"jobs": ["$paused"]}),
     Call("POST /v1/local/pause", {"jobs": ["$standalone"]}),
     Call("POST /v1/local/unpause", {"jobs": ["$standalone"]}),

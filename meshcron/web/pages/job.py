@@ -84,7 +84,7 @@ class JobPage(Page):
             job=job,
             advice=advice,
             toggle_warnings=saved_advice.toggle_warnings(self),
-            words=schedule_words(job_cache.ahead(job, 0).words, job),
+            words=schedule_words(job_cache.words(job), job),
             runs=runs,
             shown=RUNS_SHOWN,
             offline_ids=service.offline(),

@@ -181,7 +181,7 @@ class MachinePage(Page):
         newest = self.context.service.history(filters=filters, limit=1)
         last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
         note = next((note for note in notes.of(attributes.uid) if note.machine == machine and note.kind in NOTED), None)
-        schedule = schedule_words(job_cache.ahead(job, 0).words, job)
+        schedule = schedule_words(job_cache.words(job), job)
         return MachineJob(job, statuses.compute(attributes), schedule, where.wanted(job), last, note)
 
 

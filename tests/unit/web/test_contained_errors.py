@@ -18,7 +18,7 @@ from tests.unit.web.reading import page, words
 
 pytestmark = [pytest.mark.usefixtures("contained"), pytest.mark.expensive]
 
-SCHEDULE = "service/job_cache.py:JobCache._explained"
+SCHEDULE = "service/job_cache.py:JobCache._explain"
 RUNS = "service/job_cache.py:JobCache.runs"
 STATUS = "service/health/status.py:Statuses.compute"
 HOLDS = "service/health/holds.py:Holds.of"

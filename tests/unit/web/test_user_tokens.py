@@ -48,7 +48,7 @@ CHECKED = routes("""
     GET,POST,PATCH /v1/jobs
     PUT /v1/jobs/{name}
     GET,POST /v1/pause
-    POST /v1/unpause /v1/apply /v1/import
+    POST /v1/unpause /v1/toggle /v1/apply /v1/import
 """)
 """These limit themselves to the user's jobs, or deal with no job."""
 
@@ -358,6 +358,14 @@ def test_a_user_can_edit_export_and_apply_an_imported_job(anna):
     assert anna("PATCH", "/v1/jobs/backup-agent1", {"command": "other"}).status == 200
     [exported] = anna("GET", "/v1/export?name=backup-agent1").json
     assert applied(anna, exported | {"name": "renamed"})[0]["action"] == "create"
+
+
+def test_a_user_can_disable_several_jobs_only_if_all_are_theirs(anna, cluster):
+    cluster.add_job("foreign")
+    anna("POST", "/v1/jobs", job("mine"))
+    assert anna("POST", "/v1/toggle", {"jobs": ["mine", "foreign"], "disabled": True}).status == 404
+    assert not any(view.job.disabled for view in cluster.views.values())
+    assert anna("POST", "/v1/toggle", {"jobs": ["mine"], "disabled": True}).json["jobs"][0]["disabled"]
 
 
 def test_a_refused_pattern_is_never_tried(anna):
