@@ -96,7 +96,7 @@ def check_ledger(report: Diagnosis) -> Iterator[Finding]:
 def check_etcd(etcd: EtcdHealth) -> Iterator[Finding]:
     """Report the health of etcd and the use of its quota."""
     warnings = list(etcd.warnings())
-    for text in warnings:
+    for text in warnings:  # the API has each with its remedy in one text
         message, _, remedy = text.partition("; ") if "; " in text else text.partition(": ")
         yield Finding("ledger", "problem" if etcd.problem else "warning", message, remedy or "see the agent's log")
     if not warnings:
@@ -238,7 +238,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
             yield Finding("receivers", "ok", f"{receiver['name']} accepted its last notification")
         elif not failing:  # a non-replica has no warnings about receivers
             yield Finding("receivers", "problem", f"notifications to {receiver['name']} fail: {last['error']}", repair)
-        for warning in receiver.get("warnings", ()):
+        for warning in receiver.get("warnings", ()):  # the API has each with its remedy in one text
             problem, _, remedy = warning.partition(". Try: ")
             yield Finding("receivers", "warning", f"{receiver['name']}: {problem}", remedy or "meshcron members")
 

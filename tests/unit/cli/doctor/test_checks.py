@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from hashlib import sha256
 from types import SimpleNamespace
 
 import msgspec
@@ -25,6 +26,7 @@ from meshcron.domain.diagnosis import (
 from meshcron.domain.notices import Receiver
 from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.formats.protocol import PROTOCOL
+from meshcron.net.keys import ClusterKey
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from meshcron.text.receivers import kind_warnings
 from tests.unit.cli.conftest import Reply, make_job, make_member, refused
@@ -304,12 +306,16 @@ def test_doctor_reports_a_problem_for_each_agent_warning_and_for_a_job_that_has_
     assert findings["jobs"][:2] == ("problem", "no online machine has the tags of 1 job: dump")
 
 
-def test_an_agent_that_refuses_the_token_is_not_called_unresponsive(doctor, agent):
+def test_an_agent_that_refuses_the_token_is_not_called_unresponsive(doctor, agent, monkeypatch):
+    monkeypatch.setattr("meshcron.cli.base.local.AgentRecord.runs", True)
+    monkeypatch.setattr("meshcron.cli.base.local.AgentRecord.reached_by", lambda *_: True)
+    monkeypatch.setattr("meshcron.cli.doctor.machine.read_key", lambda *_: (ClusterKey(sha256().digest()), None))
     refusal = {"code": "forbidden", "message": "a user token cannot do this", "hint": ""}
     agent.will_respond("GET", "/v1/diagnosis", Reply(403, {"error": refusal}))
     code, findings = doctor()
     assert (code, findings["agent"][:2]) == (5, ("not_checked", refusal["message"]))
     assert findings["ports"][1] == "connections to and from members: needs a report from the agent"
+    assert findings["multicast"][1] == "needs a report from the agent"
 
 
 def test_a_message_that_quotes_a_separator_is_not_cut(doctor):
