@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import groupby, islice
+from itertools import islice
+from operator import attrgetter
 from statistics import median
 from typing import NamedTuple
 
@@ -42,8 +43,13 @@ NAMED_MAX = 2
 OPEN = frozenset({"running", "armed", "waiting"})
 """The states of an unfinished run."""
 
+NO_EXCERPT = Excerpt()
+_INDEX = attrgetter("index")
+_ATTEMPT_AND_AGENT = attrgetter("attempt", "agent")
 
-class Part(Struct, frozen=True, kw_only=True):
+
+# The caches hold tens of thousands of parts and runs. A garbage collection over them would stop the event loop.
+class Part(Struct, frozen=True, kw_only=True, gc=False):
     """One execution of a run: an attempt on a machine."""
 
     id: str
@@ -61,7 +67,7 @@ class Part(Struct, frozen=True, kw_only=True):
     """One line for a table: the cause of a failure if known, else the last line of output or why it did not start."""
     why: str = ""
     """The reason, if it says more than the exit code."""
-    excerpt: Excerpt = Excerpt()
+    excerpt: Excerpt = NO_EXCERPT
     """Empty unless it failed."""
     awaits_agent: bool = False
     """True if the machine is offline. It starts the execution when it reconnects."""
@@ -88,7 +94,7 @@ class Part(Struct, frozen=True, kw_only=True):
         return bool(self.started_us and (self.finished_us or self.status in OPEN))
 
 
-class RunSummary(Struct, frozen=True, kw_only=True):
+class RunSummary(Struct, frozen=True, kw_only=True, gc=False):
     """All executions of one run."""
 
     run_id: str
@@ -199,10 +205,9 @@ def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0
     `complete_from`: the log index from which the history has no gap.
     """
     runs, succeeded_since = [], False
-    for _, group in groupby(_together(executions), key=lambda execution: execution.run_id):
-        own = list(group)
+    for own in _by_run(executions):
         run = run_of(own, now_us)
-        if all(execution.index < complete_from and execution.status.final for execution in own):
+        if complete_from and all(execution.index < complete_from and execution.status.final for execution in own):
             run = replace(run, is_isolated=True)
         runs.append(replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run)
         succeeded_since = succeeded_since or (run.status == "success" and not run.is_backfill)
@@ -211,7 +216,7 @@ def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0
 
 def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
     """The run of these executions."""
-    found = sorted(executions, key=lambda execution: (execution.attempt, execution.agent))
+    found = sorted(executions, key=_ATTEMPT_AND_AGENT)
     parts, first = tuple(_part(execution, now_us) for execution in found), found[0]
     status = run_status(parts)
     codes = [part.warning_code for part in parts if part.warning_code is not None]
@@ -326,14 +331,12 @@ def bands(ticks: Sequence[int], close_us: int = CLOSE_US) -> list[tuple[int, int
     return found
 
 
-def _together(executions: Iterable[Execution]) -> list[Execution]:
-    """Sorts executions so that those of one run are adjacent, newest run first. This is needed because a retry may come
-    after the next run."""
+def _by_run(executions: Iterable[Execution]) -> list[list[Execution]]:
+    """The executions of each run, newest run first. They need not be adjacent: a retry may come after the next run."""
     by_run: dict[str, list[Execution]] = {}
     for execution in executions:
         by_run.setdefault(execution.run_id, []).append(execution)
-    runs = sorted(by_run.values(), key=lambda run: min(execution.index for execution in run), reverse=True)
-    return [execution for run in runs for execution in run]
+    return sorted(by_run.values(), key=lambda run: min(map(_INDEX, run)), reverse=True)
 
 
 def _part(execution: Execution, now_us: int) -> Part:
@@ -341,15 +344,16 @@ def _part(execution: Execution, now_us: int) -> Part:
     if why == f"exit code {execution.exit_code}":
         why = ""
     has_failed = execution.status in FAILURES
-    excerpt = excerpt_of(execution.output_tail) if has_failed else Excerpt()
+    excerpt = excerpt_of(execution.output_tail) if has_failed else NO_EXCERPT
+    is_waiting = execution.status is Status.ARMED and (
+        execution.awaits_agent or execution.awaits_condition or is_late(execution, now_us)
+    )
     return Part(
         id=execution.public_id,
         agent=execution.agent,
         node_id=execution.node_id,
         attempt=execution.attempt,
-        status="waiting"
-        if execution.awaits_agent or execution.awaits_condition or is_late(execution, now_us)
-        else str(execution.status),
+        status="waiting" if is_waiting else str(execution.status),
         started_us=execution.started_wall_us,
         finished_us=execution.finished_wall_us,
         exit_code=execution.exit_code,
@@ -360,7 +364,7 @@ def _part(execution: Execution, now_us: int) -> Part:
         or reworded(execution.reason),
         why=why,
         excerpt=excerpt,
-        awaits_agent=execution.awaits_agent,
+        awaits_agent=is_waiting and execution.awaits_agent,
         is_gap=execution.status is not Status.SUCCESS and execution.as_attempt.is_gap,
         warning_code=execution.warning_code,
         usage=execution.usage or None,

@@ -319,7 +319,7 @@ class DemoCluster(FakeCluster):
         found = grammar.explain(parsed, self.wall_us, count)
         return Explained(schedule, found.timezone, found.words, found.next_us, parsed.interval_us)
 
-    def coming(self, name: str, count: int) -> tuple[int, ...]:
+    def coming(self, name: str, count: int, until_us: int | None = None) -> tuple[int, ...]:
         return self.coming_of(self.views[name].job, count)
 
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:

@@ -95,3 +95,11 @@ def test_the_search_for_the_next_run_is_short_if_blackouts_cover_all_times(monke
     lab.put("job", "* 3 * * *", blackout=("02:00-05:00",))
     monkeypatch.setattr("meshcron.runtime.schedules.next_tick", searches := Mock(wraps=next_tick))
     assert (schedules(lab).coming("job", 1), searches.call_count) == ((), BLACKED_OUT_LOOKS_MAX)
+
+
+def test_the_search_for_upcoming_runs_stops_at_the_given_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    lab = Lab().start()
+    lab.put("job", "@daily")
+    first, later, end, *_ = schedules(lab).coming("job", 100)
+    monkeypatch.setattr("meshcron.runtime.schedules.next_tick", searches := Mock(wraps=next_tick))
+    assert (schedules(lab).coming("job", 100, end), searches.call_count) == ((first, later), 2)

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
+from meshcron.service.timeline import AHEAD_US, runs_of
 from meshcron.web.pages import machines
 from tests.unit.web.reading import page
 
@@ -71,7 +72,17 @@ def test_the_page_of_a_run_describes_the_machines_no_more_often_for_a_longer_cha
     assert descriptions("short", 2) == descriptions("long", 6)
 
 
-def test_the_garbage_collector_does_not_scan_executions(cluster):
-    """A request may hold a job's whole history, and a scan of it stops the event loop."""
+def test_the_garbage_collector_scans_neither_executions_nor_their_summaries(cluster):
+    """Requests and caches hold tens of thousands, and a scan of them stops the event loop."""
     cluster.add_job("backup")
-    assert not gc.is_tracked(cluster.add_execution("backup"))
+    executions = [cluster.add_execution("backup") for _ in range(2)]
+    first, second = runs_of(executions, cluster.wall_us)
+    assert not any(map(gc.is_tracked, (*executions, first, *first.parts)))
+    assert first.parts[0].excerpt is second.parts[0].excerpt
+
+
+def test_the_timeline_asks_only_for_the_ticks_in_its_range(admin, cluster):
+    cluster.add_job("backup", jitter=HOUR_US)
+    coming = spy(cluster, "coming")
+    assert admin.get("/v1/day").json[0]["next"]
+    assert coming.call_args.args[2] == cluster.wall_us + AHEAD_US
