@@ -14,7 +14,7 @@ def what_it_runs(job: Mapping[str, Any]) -> str:
         return "(monitor)"
     if job.get("executor") == "http":
         request = job["executor_config"]
-        return f"{request.get('method') or 'GET'} {request['url']}"
+        return f"{request.get('method') or 'GET'} {request['url']}" if request else "?"  # null after an internal error
     return str(job["command"])
 
 

@@ -21,7 +21,7 @@ from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER
 
 SHOWN_ELSEWHERE = frozenset(
-    "id name description tags success_count error_count executor executor_config parent_job last_run".split()
+    "id name description tags success_count error_count executor executor_config parent_job last_run error".split()
 )
 """Keys of a job that `show` prints in a special form, or that repeat another key."""
 
@@ -55,7 +55,7 @@ def _print_job(client: Client, screen: Screen, job: Job) -> None:
     job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
     request = []
     if job.get("executor") == "http":
-        request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
+        request = [(key, value) for key, value in (job["executor_config"] or {}).items() if value and key not in job]
         job["shell"] = None
     elif is_monitor(job):
         job = {key: value for key, value in job.items() if key in MONITOR_KEYS or key not in ALL_FIELDS} | {"tags": {}}

@@ -268,7 +268,7 @@ def test_a_standalone_job_keeps_its_row_and_can_be_resumed(api, cluster, uid):
     cluster.add_holder(MARKED, "agent1")
     with failing("service/standalone.py:MachineNotes.of", uid):
         rows, resumed = api("GET", "/v1/standalone").json, api("POST", "/v1/unpause", {"jobs": [MARKED]})
-    assert rows == [{"name": MARKED, "deleted": False, "machines": ["agent1"], "notes": [], "error": CAUSE}]
+    assert rows == [{"name": MARKED, "deleted": False, "machines": ["agent1"], "notes": None, "error": CAUSE}]
     assert (resumed.status, resumed.json["warnings"]) == (200, [f"{MARKED}: {NOT_CHECKED}"])
 
 
