@@ -38,9 +38,9 @@ def test_the_summary_names_a_job_whose_status_fails():
     for name in (MARKED, "other"):
         cluster.health.put(Health(uid=cluster.add_job(name).uid, overdue=Overdue(NOW_US, 1, True)))
     with failing("service/health/holds.py:Holds.of"):
-        marked, other = completed(cluster, Notice(event="digest", job="", at_wall_us=NOW_US)).attention
-    reason = other.removeprefix("other: ")
-    assert marked == f"{MARKED}: {reason} Its details cannot be shown because of an internal error: {CAUSE}."
+        lines = completed(cluster, Notice(event="digest", job="", at_wall_us=NOW_US)).attention
+    not_shown = f"{MARKED}: The job cannot be shown because of an internal error: {CAUSE}."
+    assert lines == ("other: The job has not succeeded yet.", not_shown)
 
 
 def test_a_notice_whose_zone_cannot_be_read_has_its_times_in_utc():
