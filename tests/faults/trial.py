@@ -109,8 +109,11 @@ class Site:
         return job | {"command": self._logging(MARKED), "shell": True} | fields[shape]
 
     def _logging(self, name: str) -> str:
-        """A command that logs its start. Two equal lines mean that something ran twice."""
-        return f'echo "$MESHCRON_SCHEDULED_AT $MESHCRON_ATTEMPT" >> {shlex.quote(str(self._directory / name))}'
+        """A command that logs its start. Two equal lines mean that something ran twice.
+
+        MESHCRON_SCHEDULED_AT would not do: on a busy machine, two runs of a parent can end within one second.
+        """
+        return f'echo "$MESHCRON_LOGICAL_TIME $MESHCRON_ATTEMPT" >> {shlex.quote(str(self._directory / name))}'
 
     def starts(self, name: str) -> list[str]:
         file = self._directory / name
