@@ -18,15 +18,12 @@ from meshcron.errors import MissingField
 from meshcron.pacing import paced
 from meshcron.service.actions.delivery import wait_for_delivery
 from meshcron.service.actions.jobs import set_disabled
-from meshcron.service.actions.write_series import WriteSeries
+from meshcron.service.actions.write_series import CONCURRENT_WRITES, WriteSeries
 from meshcron.service.advice.writes import blocked_children, managed_by_apply, not_checked
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Name, about
-
-WRITES_AT_ONCE = 25
-"""How many jobs share a commit. Each takes the event loop about half a millisecond."""
 
 
 class ToggleInput(TypedDict):
@@ -71,7 +68,7 @@ class ToggleManyHandler(Handler):
             written[name] = await set_disabled(service, caller, name, disabled=disabled)
             return written[name]
 
-        for batch in batched(stored, WRITES_AT_ONCE, strict=False):
+        for batch in batched(stored, CONCURRENT_WRITES, strict=False):
             await series.write(*map(write, batch))
         behind = await wait_for_delivery(service, [view.uid for view in service.jobs(names)], stops=disabled)
 

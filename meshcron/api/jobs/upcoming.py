@@ -18,7 +18,6 @@ from meshcron.service.reads.upcoming import next_ticks
 from meshcron.service.schema import fields
 from meshcron.service.schema.execution_json import JobTickJson, TickJson
 from meshcron.service.schema.json_types import about
-from meshcron.service.timeline import usual_us
 from meshcron.text.times import instant_text
 
 HOURS_DEFAULT = 3
@@ -69,7 +68,7 @@ class UpcomingHandler(Handler):
 
     def _usual_ms(self, name: str, now_us: int) -> int:
         attrs = self.context.service.catalog.named(name)  # it may have been deleted meanwhile
-        return usual_us(self.context.job_cache.runs(attrs, now_us)) // 1000 if attrs else 0
+        return self.context.job_cache.recent(attrs, now_us, 0).usual_us // 1000 if attrs else 0
 
 
 class MatchHandler(Handler):

@@ -18,9 +18,9 @@ from meshcron.errors import MeshcronError, StartRefused
 from meshcron.files import EXPOSED, LOCAL_FILE, exposure_remedy
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key
 from meshcron.runtime.absent_addresses import absent_addresses
-from meshcron.runtime.certificates import why_unusable
 from meshcron.runtime.doctor.survey import disk_warning, port_conflicts
 from meshcron.runtime.volume import missing_volume, nofail_mounts
+lazy from meshcron.runtime.certificates import why_unusable
 
 DISK_REMEDY = 'delete files on that disk, or lower output_total_max; "du -xh --max-depth=2 /" shows what uses the space'
 

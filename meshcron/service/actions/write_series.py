@@ -9,6 +9,9 @@ from meshcron.domain.commands import JobResponse
 from meshcron.domain.reasons import shortlist
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError, NoLeader, NotLeader, OutcomeUnknown, PartlyApplied
 
+CONCURRENT_WRITES = 25
+"""How many jobs of a long series share a commit. Each takes the event loop about half a millisecond."""
+
 NAMES_SHOWN_MAX = 10
 """How many of the changed jobs an error message names."""
 

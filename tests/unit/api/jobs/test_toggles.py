@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from meshcron.api.base import job_list
-from meshcron.api.jobs.toggles import WRITES_AT_ONCE
+from meshcron.service.actions.write_series import CONCURRENT_WRITES
 
 
 def toggle(client, names, *, disabled=True):
@@ -52,7 +52,7 @@ def test_a_job_has_the_warnings_of_a_single_toggle(admin, cluster):
 
 
 def test_the_members_are_described_once_for_all_jobs(admin, cluster, monkeypatch):
-    names = [cluster.add_job(f"job-{number}").job.name for number in range(2 * WRITES_AT_ONCE + 1)]
+    names = [cluster.add_job(f"job-{number}").job.name for number in range(2 * CONCURRENT_WRITES + 1)]
     monkeypatch.setattr(job_list, "statuses_of", statuses_of := Mock(wraps=job_list.statuses_of))
     assert len(toggle(admin, names).json["jobs"]) == len(names)
     assert (set(states(cluster).values()), statuses_of.call_count) == ({True}, 1)
