@@ -92,25 +92,15 @@ class Ownership:
         if not self.account:
             return job
         self.check_name(job.name)
-        stored = self._service.find_job(job.name)
+        view = self._service.find_job(job.name)
+        stored = view.job if view else None
         if stored is None and self._count + added >= JOBS_MAX:
             raise self._refusal("name", f"would exceed the limit of {JOBS_MAX} jobs for each user", "delete a job")
-        machines = self._machines()
-        default_tags = stored.job.tags if stored else {HOST_TAG: machines[0]} if len(machines) == 1 else None
-        job = replace(job, run_as_user=job.run_as_user or self.account, tags=job.tags or default_tags)
-        has_moved = stored is None or job.tags != stored.job.tags
-        if has_moved and job.tags not in [{HOST_TAG: machine} for machine in machines]:
-            remedy = (
-                f"use --on NAME, or the tag {HOST_TAG}=NAME, with {' or '.join(machines)}"
-                if machines
-                else "ask an admin to add it"
-            )
-            raise self._refusal("tags", f"must name one machine with {self.account} in its setting run_as", remedy)
+        job = replace(job, run_as_user=job.run_as_user or self.account, tags=self._checked_tags(job, stored))
         if key := _refused_key(job, self.account):
             raise self._refusal(key, "is not allowed for a user token", "leave it out, or ask an admin to add the job")
-        if (mark := line_of(job)) not in {"", stored and line_of(stored.job)} and not LineMark.parse(mark).is_of(
-            self.account
-        ):
+        has_new_mark = line_of(job) not in {"", stored and line_of(stored)}
+        if has_new_mark and not LineMark.parse(line_of(job)).is_of(self.account):
             # An import would replace that line with this job.
             raise self._refusal(f"metadata.{CRONTAB_LINE}", "marks the crontab line of another user", "leave it out")
         for name in job.parent_jobs:
@@ -118,6 +108,20 @@ class Ownership:
             if not (self.is_visible(parent.job) if parent else name in unsaved):
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
         return with_source(job, source_of(job), self.account)
+
+    def _checked_tags(self, job: Job, stored: Job | None) -> dict[str, str] | None:
+        """A stored job may stay on a machine that no longer lists its user, who can then still disable it."""
+        if stored and (not job.tags or job.tags == stored.tags):
+            return stored.tags
+        machines = self._machines()
+        allowed = [{HOST_TAG: machine} for machine in machines]
+        if job.tags in allowed:
+            return job.tags
+        if not job.tags and len(allowed) == 1:
+            return allowed[0]
+        why = f"must name one machine with {self.account} in its setting run_as"
+        remedy = f"use --on NAME, or the tag {HOST_TAG}=NAME, with {' or '.join(machines)}"
+        raise self._refusal("tags", why, remedy if machines else "ask an admin to add it")
 
     def _refusal(self, field: str, why: str, remedy: str) -> InvalidRequest:
         return InvalidRequest(field, why, f"{remedy}; {only_own_jobs(self.account)}")
