@@ -192,6 +192,6 @@ def seed(agent: TimedAgent, size: Size, random: Random, webhook: str) -> None:
         is_here = job["tags"].get("meshcron.host", NAME) == NAME
         if is_here and "parent_job" not in job and job["name"] != "long-history":
             agent.run(job["name"])
-    last = f"/v1/jobs/chain-{size.chain}"
-    wait_until("the end of the chain", lambda: agent.call("GET", last)["last_success"], SETTLE_SECONDS, 0.5)
+    last = f"/v1/history?job=chain-{size.chain}&agent={NAME}&status=success"
+    wait_until("the end of the chain", lambda: agent.call("GET", last), SETTLE_SECONDS, 0.5)
     agent.settle()
