@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import batched
 from typing import Annotated, NotRequired, TypedDict
 
@@ -45,7 +46,7 @@ class ToggleHandler(Handler):
         stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
         behind = await wait_for_delivery(self.context.service, [result.view.uid], stops=result.view.job.disabled)
-        return write_response(self, result, _warnings(self, stored, result) + behind)
+        return write_response(self, result, behind, _advice(self, stored, result))
 
 
 class ToggleManyHandler(Handler):
@@ -74,7 +75,9 @@ class ToggleManyHandler(Handler):
 
         def with_warnings(view: JobView) -> JsonObject:
             name = view.job.name
-            warnings = _warnings(self, stored[name], written[name]) if name in written else []
+            warnings: list[str] = []
+            if name in written:
+                attempt(self.job_errors, name, warnings.extend, _advice(self, stored[name], written[name]))
             warnings += [not_checked(cause)] if (cause := self.job_errors.get(name)) else []
             return {"warnings": warnings} if warnings else {}
 
@@ -89,7 +92,7 @@ class ToggleManyHandler(Handler):
         return result | {"warnings": behind} if behind else result
 
 
-def _warnings(handler: Handler, stored: JobView | None, response: JobResponse) -> list[str]:
+def _advice(handler: Handler, stored: JobView | None, response: JobResponse) -> Iterator[str]:
     service, job = handler.context.service, response.view.job
-    warnings = attempt(handler.job_errors, job.name, lambda: managed_by_apply(job) + blocked_children(service, job))
-    return (warnings or []) + edit_warnings(handler, stored, response)
+    yield from managed_by_apply(job) + blocked_children(service, job)
+    yield from edit_warnings(handler, stored, response)
