@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -16,8 +18,20 @@ from meshcron.errors import InvalidRequest, error_words
 
 ROOT = Path(__file__).parents[2]
 
-BOUNDARIES_MAX = 15
-"""Each boundary has its own way to show an error. A new row or piece of advice calls `attempt`, and needs none."""
+BOUNDARIES = {"Contained", "contain", "attempt", "attempt_async"}
+
+AFTER_WRITES = {
+    *("api/base/job_writes.py", "api/jobs/job_sets.py", "api/jobs/pauses.py", "api/jobs/toggles.py"),
+    *("service/actions/delivery.py", "web/saved_advice.py"),
+}
+OUTSIDE_RESPONSES = {
+    *("daemon/services.py", "migrations/health.py", "runtime/driver.py", "runtime/notify/text.py"),
+    "service/health/summary.py",
+}
+"""The boundaries in all other files serve reads."""
+
+BOUNDARIES_MAX = {"read": 28, "advice after a write": 8, "outside a response": 5}
+"""A row of a list or a page of a job has one boundary, and the code inside it has none."""
 
 TESTS_WITH_AGENTS = f"""
 import pytest
@@ -80,27 +94,41 @@ def test_an_error_whose_text_varies_does_not_fill_the_log(monkeypatch: pytest.Mo
     assert (len(lines), causes[-1]) == (3, "ValueError: 4")
 
 
-def boundaries() -> list[tuple[str, ast.Call]]:
-    """Each `Contained` block and each call of `contain`, with the path of its file in the package."""
+@cache
+def nodes() -> list[tuple[str, ast.AST]]:
+    """The syntax nodes of the files that import from `containment`, with their paths in the package."""
     sources = {
         file.relative_to(ROOT / "meshcron").as_posix(): file.read_text() for file in ROOT.glob("meshcron/**/*.py")
     }
     return [
         (path, node)
         for path, source in sources.items()
-        if "containment" in source or path == "containment.py"
+        if re.search(r"import .*containment|containment import", source)
         for node in ast.walk(ast.parse(source))
-        if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] in {"Contained", "contain"}
     ]
 
 
-def test_few_places_contain_an_error() -> None:
-    places = [f"{path}:{call.lineno}" for path, call in boundaries()]
-    assert 0 < len(places) <= BOUNDARIES_MAX, places
+def boundary_name(node: ast.AST) -> str:
+    """The name of the boundary that a node uses, or "". Passing one to `partial` is also a use."""
+    name = ast.unparse(node).removeprefix("containment.") if isinstance(node, ast.Name | ast.Attribute) else ""
+    return name if name in BOUNDARIES else ""
+
+
+def purpose_of(path: str) -> str:
+    if path in AFTER_WRITES:
+        return "advice after a write"
+    return "outside a response" if path in OUTSIDE_RESPONSES else "read"
+
+
+@pytest.mark.parametrize("purpose", BOUNDARIES_MAX)
+def test_few_places_contain_an_error(purpose: str) -> None:
+    places = [f"{path}:{node.lineno}" for path, node in nodes() if boundary_name(node) and purpose_of(path) == purpose]
+    assert 0 < len(places) <= BOUNDARIES_MAX[purpose], places
 
 
 def test_only_work_without_a_response_discards_the_cause() -> None:
-    silent = [path for path, call in boundaries() if len(call.args) + len(call.keywords) < 2]
+    calls = [(path, node) for path, node in nodes() if isinstance(node, ast.Call) and boundary_name(node.func)]
+    silent = [path for path, call in calls if len(call.args) + len(call.keywords) < 2]
     assert sorted(silent) == ["daemon/services.py", "migrations/health.py", "runtime/notify/text.py"]
 
 
