@@ -137,7 +137,7 @@ class Scenario:
     def listed_without_cache(self, query, token):
         """The list if each job is rendered alone, as for a GET of that job."""
 
-        def one_by_one(lists, names, more=None):
+        def one_by_one(lists, names, _errors, more=None):
             return (lists.show(view, more) for view in lists._service.jobs(names))
 
         with patch.multiple(job_list.JobLists, encoded=one_by_one, rendered=one_by_one):
