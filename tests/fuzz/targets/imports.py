@@ -30,16 +30,15 @@ from tests.unit.api.api_fake import FakeCluster
 def _job_cache() -> SimpleNamespace:
     """What an import needs of the JobCache of an empty cluster."""
 
-    def ahead(job: Job, now_us: int) -> SimpleNamespace:
-        parsed = schedule.parse(job.schedule, timezone=job.timezone, crontab_days=job.crontab_days)
-        return SimpleNamespace(words=parsed.describe())
+    def words(job: Job) -> str:
+        return schedule.parse(job.schedule, timezone=job.timezone, crontab_days=job.crontab_days).describe()
 
     def check_zone(text: str, timezone: str, name: str, count: int) -> None:
         schedule.parse(text, timezone=timezone)
 
     service = FakeCluster().service()
     service.schedules.explain = check_zone  # the fake accepts unknown zones
-    return SimpleNamespace(service=service, ahead=ahead)
+    return SimpleNamespace(service=service, words=words)
 
 
 def _secrets() -> Secrets:
