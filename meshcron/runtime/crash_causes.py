@@ -21,7 +21,7 @@ LOCAL_MODULES = ("meshcron.core.standalone.standalone", "meshcron.core.runner.ru
 
 STUCK_ADVICE = (
     "Every start stops here, because a log entry is never skipped. Try: install a version of meshcron without this "
-    'error, or restore a backup. The manual, whose path is in "meshcron --help", has the steps in messages.md'
+    'error, or restore a backup. The manual, whose path is in "meshcron --help", has the steps under "log messages"'
 )
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict
-from itertools import count
 
 from meshcron.core.runner.slots import Slots
 from meshcron.domain.model import Spec
@@ -15,7 +14,7 @@ class BlockedRuns:
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
-        self._positions = count()
+        self._last_position = 0
         self._users: dict[str, str] = {}
         """The user of each execution."""
         self._by_user: dict[str, _UserRuns] = {}
@@ -29,7 +28,8 @@ class BlockedRuns:
         user = self._users[execution_id] = self._slots.user_of(spec)
         if user not in self._by_user:
             self._by_user[user] = _UserRuns(self._slots)
-        self._by_user[user].add(execution_id, spec.uid, next(self._positions))
+        self._last_position += 1
+        self._by_user[user].add(execution_id, spec.uid, self._last_position)
 
     def remove(self, execution_id: str) -> None:
         user = self._users.pop(execution_id)
