@@ -22,7 +22,8 @@ def test_clicking_an_operation_in_the_api_docs_shows_a_link_to_its_request_schem
     assert "Requires the role admin." in page.locator("details[open]").inner_text()
     page.get_by_role("link", name="TokenInput").click()
     page.locator("#TokenInput:target").wait_for()
-    assert set(page.locator(":target dt").all_inner_texts()) == {"name", "role", "jobs", "expires_at", "expires_in"}
+    fields = set(page.locator(":target dt").all_inner_texts())
+    assert fields == {"name", "role", "user", "jobs", "expires_at", "expires_in"}
 
 
 @pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 390)])
