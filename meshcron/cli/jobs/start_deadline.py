@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
-
 from msgspec.structs import replace
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import ApiFailure
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.jobs import LEFT, Job
 from meshcron.domain import model
@@ -51,11 +48,5 @@ def _deciding(job: Job) -> model.Job:
 
 
 def _machines(client: Client) -> list[Machine]:
-    """Empty for a token that cannot list the members."""
-    try:
-        members = client.get(url_path("members"))
-    except ApiFailure as error:
-        if error.status != HTTPStatus.FORBIDDEN:
-            raise
-        return []
+    members = client.get(url_path("members"))
     return [(member["Tags"], member["facts"]) for member in members if member["Status"] != LEFT]

@@ -8,7 +8,7 @@ import pytest
 
 from meshcron.cli.jobs.jobs import LEFT
 from meshcron.domain.notices import SOMETIMES_OFFLINE
-from tests.unit.cli.conftest import Reply, make_job, make_member
+from tests.unit.cli.conftest import make_job, make_member
 
 SLEEPS = {"meshcron.os": "linux", SOMETIMES_OFFLINE: "true"}
 
@@ -53,11 +53,6 @@ def sent_deadline(cli, agent):
 )
 def test_add_sends_the_period_only_if_all_machines_are_sometimes_offline(sent_deadline, args, deadline):
     assert sent_deadline(f"add a {args} -- true") == deadline
-
-
-def test_add_works_with_a_token_that_cannot_list_the_members(sent_deadline, agent):
-    agent.will_respond("GET", "/v1/members", Reply(403, {"error": {"code": "forbidden", "message": "no"}}))
-    assert sent_deadline("add a @daily --on desktop -- true") is None
 
 
 @pytest.mark.parametrize(
