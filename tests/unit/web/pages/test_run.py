@@ -49,6 +49,18 @@ def test_each_run_shows_the_command_that_it_ran(admin, cluster):
     ]
 
 
+@pytest.mark.parametrize(("role", "is_shown"), [("viewer", False), ("operator", False), ("editor", True)])
+def test_a_password_that_was_removed_from_a_command_is_hidden_below_the_role_editor(visit, cluster, role, is_shown):
+    cluster.add_job("a", command="dump -phunter2")
+    before = cluster.add_execution("a")
+    edit(cluster, command="dump")
+    after = cluster.add_execution("a")
+    browser = visit().sign_in(role)
+    assert ("hunter2" in page(browser, f"/ui/runs/{before.run_id}")) == is_shown
+    assert "The job has a different command now." in command(browser, before)
+    assert command(browser, after) == "Command dump"
+
+
 @pytest.mark.parametrize("gap", ["first", "middle", "last", "older protocol", "too large"])
 def test_the_command_of_a_run_is_shown_as_unknown_if_the_audit_log_has_a_gap(admin, cluster, gap):
     cluster.add_job("a", command="echo 0")
