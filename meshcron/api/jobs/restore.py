@@ -20,7 +20,7 @@ from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
 from meshcron.service.actions.job_sets import JobSet, restore_jobs
 from meshcron.service.advice.one_shots import ALREADY_RUN
-from meshcron.service.advice.operators import LITERAL_OPERATOR, has_literal_operator
+from meshcron.service.advice.operators import LITERAL_OPERATOR, has_literal_operator, has_operator
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable
 from meshcron.service.schema.job_schema import JobInput
 from meshcron.service.schema.json_types import about
@@ -39,6 +39,8 @@ WARNING = Parameter(
     "response",
 )
 """A header, because clients expect exactly one entry for each job in the body."""
+
+SHORTENED = "without a shell, Dkron ignores an operator such as && or > and the text after it, so that part was removed"
 
 HOW = "save the response of GET /v1/jobs, and send it with curl -F file=@backup.json"
 EXPORTS = "for files from meshcron export, use meshcron apply"
@@ -66,9 +68,10 @@ class RestoreHandler(Handler):
         """Responds as Dkron does: with a JSON string that holds a JSON array."""
         file, form = _parts(self.request.body)
         self.refuse_ignored(self.OPERATIONS["POST"], form)
-        jobs = await self._checked(_items(file))
-        service, warnings = self.context.service, list[str]()
+        jobs, shortened = await self._checked(_items(file))
+        service = self.context.service
         await restore_jobs(service, self.caller, jobs)
+        warnings = [f"{shortlist(shortened, NAMES_SHOWN_MAX)}: {SHORTENED}"] if shortened else []
         for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
             if names := [quote(change.name) async for change in paced(jobs.changes) if applies(jobs.job(change.name))]:
                 warnings.append(f"{shortlist(names, NAMES_SHOWN_MAX)}: {text}")
@@ -76,17 +79,21 @@ class RestoreHandler(Handler):
             self.set_header(WARNING.name, "; ".join(warnings))
         return encode([f"success create {change.name}" for change in jobs.changes]).decode()
 
-    async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
-        bodies = []
+    async def _checked(self, items: Sequence[msgspec.Raw]) -> tuple[JobSet, list[str]]:
+        """The valid jobs, and the quoted names of those whose command was shortened. Raises InvalidRequest."""
+        bodies, shortened = list[JsonObject](), list[JsonObject]()
         async for at, item in paced(enumerate(items)):
-            bodies.append(_body(at, item))
+            body = _body(at, item)
+            bodies.append(_without_ignored_text(body))
+            if bodies[-1] is not body:
+                shortened.append(body)
         jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies}, is_restore=True)
         async for at, body in paced(enumerate(bodies)):
             jobs.add(at, body)
         jobs.reject_cycles()
         for error in jobs.errors:
             raise _invalid(error["index"], error["name"], error["field"], error["message"], error["hint"])
-        return jobs
+        return jobs, [quote(str(body["name"])) for body in shortened]
 
 
 def _parts(body: bytes) -> tuple[bytes, JsonObject]:
@@ -128,6 +135,16 @@ def _body(at: int, item: msgspec.Raw) -> JsonObject:
         return dkron.converted(parse_object(bytes(item)))
     except InvalidRequest as error:
         raise _invalid(at, "", error.field, error.why, error.hint) from None
+
+
+def _without_ignored_text(body: JsonObject) -> JsonObject:
+    """A job of Dkron with only the part of its command that Dkron ran. Any other job is returned itself.
+
+    Without a shell, `rm old && ls keep` would delete `keep`. A job of meshcron has `command`, and stays as it was.
+    """
+    config = body.get("executor_config")
+    command = config.get("command") if isinstance(config, dict) and not body.get("command") else None
+    return dkron.with_dkrons_arguments(body)[0] if isinstance(command, str) and has_operator(command) else body
 
 
 def _invalid(at: int, name: str, field: str, why: str, hint: str) -> InvalidRequest:

@@ -15,9 +15,14 @@ LITERAL_OPERATOR = (
 )
 
 
+def has_operator(command: str) -> bool:
+    """Whether a command has an unquoted operator that is not meant for its program."""
+    return bool(split(escape_literals(command[:COMMAND_CHARS_MAX])).dropped)
+
+
 def has_literal_operator(job: Job) -> bool:
-    """Whether the program gets an unquoted operator that is not meant for it."""
-    return not job.shell and bool(split(escape_literals(job.command[:COMMAND_CHARS_MAX])).dropped)
+    """Whether the program gets such an operator as an argument."""
+    return not job.shell and has_operator(job.command)
 
 
 def literal_operator(job: Job) -> Iterator[Advice]:
