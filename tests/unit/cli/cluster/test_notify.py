@@ -42,6 +42,7 @@ def test_notify_add_reads_the_password_and_template_from_files(cli: Any, agent: 
     password, template = tmp_path / "password", tmp_path / "template"
     password.write_bytes(b"\xef\xbb\xbfsecret\r\n")
     template.write_text('{"content": "{text}"}')
+    agent.will_respond("GET", "/v1/notify", Reply(200, [receiver("chat", digest="06:00", timezone="")]))
     agent.will_respond("PUT", "/v1/notify/chat", Reply(200, receiver("chat", on=[], digest="07:00")))
     result = cli(
         *("notify", "add", "chat", "https://example.org/x", "--replace", "--only-named", "--digest", "07:00"),
@@ -138,7 +139,7 @@ def test_notify_add_sends_the_content_of_the_ca_file_instead_of_its_path(cli: An
     ("here", "options", "sent", "time"),
     [
         ("Etc/UTC", (), None, "07:00 UTC."),
-        ("Asia/Tokyo", (), None, "07:00 UTC. For local time, repeat this command with --replace --tz Asia/Tokyo"),
+        ("Asia/Tokyo", (), "Asia/Tokyo", "07:00 Asia/Tokyo."),
         ("Asia/Tokyo", ("--tz", "UTC"), "UTC", "07:00 UTC."),
         ("Asia/Tokyo", ("--tz", "local"), "Asia/Tokyo", "07:00 Asia/Tokyo."),
     ],
@@ -150,3 +151,21 @@ def test_notify_add_names_the_time_zone_of_the_daily_summary(
     result = cli("notify", "add", "ops", "ops@example.org", "--digest", "07:00", *options, env={"TZ": here})
     assert f"The daily summary is sent at {time}" in result.stderr.splitlines()
     assert agent.requests[-1].body.get("timezone") == sent
+
+
+@pytest.mark.parametrize(
+    ("stored", "sent"),
+    [
+        (receiver("ops", digest="06:00", timezone=""), None),
+        (receiver("ops", digest="06:00", timezone="Europe/Berlin"), "Europe/Berlin"),
+        (receiver("ops", timezone=""), "Asia/Tokyo"),
+        (receiver("other", digest="06:00", timezone=""), "Asia/Tokyo"),
+    ],
+)
+def test_a_replaced_summary_keeps_its_time_zone_and_a_new_one_gets_the_local_zone(
+    cli: Any, agent: Any, stored: dict[str, Any], sent: str | None
+) -> None:
+    agent.will_respond("GET", "/v1/notify", Reply(200, [stored]))
+    agent.will_respond("PUT", "/v1/notify/ops", Reply(200, receiver("ops", digest="07:00")))
+    result = cli("notify", "add", "ops", "root", "--digest", "07:00", "--replace", env={"TZ": "Asia/Tokyo"})
+    assert (result.exit_code, agent.requests[-1].body.get("timezone")) == (0, sent)
