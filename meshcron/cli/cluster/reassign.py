@@ -1,7 +1,7 @@
 """`meshcron members reassign`: moves the references to a machine's old name to its new name.
 
 Jobs and pauses store the name of a machine. The command changes them with ordinary requests, one at a time, so it can
-be repeated after an interruption. Assigned tags need no change: they follow a renamed member.
+be repeated after an interruption. A member that is only renamed keeps both by itself (core/catalog/renames.py).
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def paused_machines(client: Client) -> dict[str, Pause]:
 def reassign(client: Client, screen: Screen, old: str, new: str) -> None:
     """Move jobs and a pause from a machine's old name to its new name.
 
-    Use it after you have renamed or replaced a machine. It changes --on and --needs in every job, including jobs
+    Use it after you have replaced a machine. It changes --on and --needs in every job, including jobs
     from crontabs. NEW must be a machine of the cluster, and OLD must no longer be one.
     """
     _check_names(client, old, new)
@@ -69,7 +69,7 @@ def _check_names(client: Client, old: str, new: str) -> None:
         remedy = f"Rename it and restart its agent. If {new} is its old name: meshcron members reassign {new} {old}"
         raise Failure(f"{old} is still a machine of the cluster, and {new} is not. {remedy}", USAGE)
     if old in known:
-        remedy = f'Rename it and restart its agent first, or remove it with "meshcron members rm {old}"'
+        remedy = f'Remove it first with "meshcron members rm {old}", or use "meshcron set JOB --on {new}"'
         raise Failure(f"{old} is still a machine of the cluster, so nothing was changed. {remedy}", USAGE)
     if new not in known:
         raise unknown_machine(new, known)

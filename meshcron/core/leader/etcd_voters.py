@@ -9,11 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import LAG_MAX, SIZES
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Member
+from meshcron.domain.model import NAME_TAKEN, Member
 
 STABLE_US = SECOND_US
 """How long a member must be continuously online before it becomes a voter. A bad choice endangers no majority."""

@@ -1,4 +1,4 @@
-"""A machine restarts under another name, and `members reassign` repairs what referred to the old one."""
+"""A machine restarts under another name, or `members reassign` gives it the jobs of a machine that it replaces."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ def rename(agent, name):
     wait_for(lambda: [one["Name"] for one in agent.call("GET", "/v1/members")] == [name], "the new name")
 
 
-def test_members_reassign_points_jobs_and_pauses_to_the_new_name_of_a_machine(agent, cli):
+def test_members_reassign_points_jobs_and_pauses_to_another_machine(agent, cli):
+    rename(agent, "tank")
     agent.add("bound", tags={"meshcron.host": "one:1", "role": "db"}, disabled=True)
     agent.add("needy", "echo one", tags={"meshcron.host": "one"}, needs=["one", "tank"])
     agent.add("other", "echo someone", tags={"role": "one"}, disabled=True)
-    cli("tag", "one", "role=db")
-    cli("pause", "--agent", "one", "--for", "2h")
+    cli("tag", "tank", "role=db")
+    agent.call("POST", "/v1/pause", {"tag": "meshcron.host=one", "until": "2099-01-01T00:00:00Z"})
     [pause] = agent.call("GET", "/v1/pause")["tags"]
-    assert "one is still a machine" in cli("members", "reassign", "one", "one", code=2).stderr
-    assert "reassign tank one" in cli("members", "reassign", "one", "tank", code=2).stderr
-    rename(agent, "tank")
+    assert "tank is still a machine" in cli("members", "reassign", "tank", "tank", code=2).stderr
+    assert "reassign one tank" in cli("members", "reassign", "tank", "one", code=2).stderr
     assert "meshcron members reassign one NEW_NAME" in cli("doctor", code=1).stdout
     cli("members", "reassign", "one", "tnak", code=3)
 
@@ -65,8 +65,7 @@ def test_the_alert_about_an_unknown_machine_suggests_members_reassign(agent, cli
     assert "named one" not in text
 
 
-@pytest.mark.parametrize("is_reassigned", [True, False])
-def test_the_give_back_option_finds_imported_jobs_after_their_machine_is_renamed(agent, cli, tmp_path, is_reassigned):
+def test_the_give_back_option_finds_imported_jobs_after_their_machine_is_renamed(agent, cli, tmp_path):
     """A crontab line is moved to meshcron, and the machine is then renamed. `import crontab --give-back` restores the
     line and still disables the job, so that the command does not run twice."""
     crontab, text = tmp_path / "crontab", "0 3 * * * tidy\n"
@@ -74,7 +73,8 @@ def test_the_give_back_option_finds_imported_jobs_after_their_machine_is_renamed
     command = ("import", "crontab", str(crontab), "--user", getpass.getuser(), "--tz", "UTC", "--yes")
     cli(*command, "--take-over")
     rename(agent, "tank")
-    if is_reassigned:
-        cli("members", "reassign", "one", "tank")
+    assert [job["tags"] for job in agent.call("GET", "/v1/jobs")] == [{"meshcron.host": "tank"}]
+    [record] = agent.call("GET", "/v1/audit?action=member.change")
+    assert (record["name"], record["detail"]) == ("tank", "renamed from one")
     assert "no job matches" not in cli(*command, "--give-back").stderr
     assert (crontab.read_text(), [job["disabled"] for job in agent.call("GET", "/v1/jobs")]) == (text, [True])
