@@ -87,11 +87,13 @@ def _is_paused(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
-    """The run had a choice of machines, and one that it was sent to was paused in the last seconds.
+    """A pause found the run stranded. Or it had a choice of machines, and its own was paused in the last seconds.
 
     The run of a job for one machine moves, unless no other machine is certainly available.
     """
     fleet, job = waits.fleet, duty.task.job
+    if not job.has("at") and _is_paused_while_stranded(waits, duty):
+        return True
     machines = duty.task.candidates(fleet, duty.due) * bool(duty.task.count)
     if duty.task.count == 1 and not job.has_conditions:
         is_calm = not any(touches_any(duty.due, fleet.silences(machine)) for machine in machines)
@@ -100,6 +102,13 @@ def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
             return False
     requests = [moment(span.start) for one in machines for span in waits.fleet.paused(one)]
     return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
+
+
+def _is_paused_while_stranded(waits: Waits, duty: Duty) -> bool:
+    """Its machine can have failed with the order, and the job or the cluster was paused before it returned."""
+    requests = [moment(span.start) for span in duty.task.job.possibly_paused]
+    silences = (Span(max(duty.due.start, silence.start), silence.end) for _, silence in waits.stranded[duty])
+    return _is_start_of(duty, "scheduled") and any(touches_any(silence, requests) for silence in silences)
 
 
 def _is_machine_paused_while_waiting(waits: Waits, duty: Duty) -> bool:
@@ -303,7 +312,8 @@ def _waits_into_a_blackout(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_only_run_skipped(waits: Waits, duty: Duty) -> bool:
-    return duty.task.job.has("at") and touches_any(_arrival(waits, duty), _pauses(waits, duty))
+    is_paused = touches_any(_arrival(waits, duty), _pauses(waits, duty)) or _is_paused_while_stranded(waits, duty)
+    return duty.task.job.has("at") and is_paused
 
 
 SILENT: Excuses = {

@@ -62,6 +62,9 @@ class Leg:
     def has_succeeded(self) -> bool:
         return self.last.result == "success"
 
+    def is_known_success(self, at: float) -> bool:
+        return self.has_succeeded and self.last.reported <= at
+
     def failures(self, until: Attempt) -> int:
         return sum(one.result == "failed" for one in self.attempts[: self.attempts.index(until) + 1])
 
@@ -89,13 +92,15 @@ def legs_of(job: Job, fleet: Fleet, processes: list[Process], *, may_move: bool)
             one for one in legs if number_of(one.last.process) < number_of(process) and may_move and one.may_continue
         ]
         earlier = [one for one in earlier if one.last.end.start <= process.at]  # catching up also raises the number
+        if len(legs) < job.count:  # it can be the rerun of an order that was lost before its start
+            earlier = [one for one in earlier if not one.is_known_success(process.at)]
         same = [one for one in legs if one.last.machine == process.machine]
         # of several legs that can continue, the one that has waited longest does
         earlier.sort(
             key=lambda one: (
                 number_of(one.last.process) != number_of(process) - 1,
                 one not in same,
-                one.last.result == "success" and one.last.reported <= process.at,
+                one.is_known_success(process.at),
                 one.last.end,
             )
         )
