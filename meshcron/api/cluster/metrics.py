@@ -181,9 +181,9 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
             status = statuses.of(attrs)
             labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
             metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
-            has_failed = not attrs.job.disabled and any(problem.status in FAILURES for problem in status.problems)
-            if status.is_known:
-                metrics.add("job_failed", int(has_failed), label("job_name", name))
+            # An absent series would resolve the alert of a job that has failed.
+            may_have_failed = not status.is_known or any(problem.status in FAILURES for problem in status.problems)
+            metrics.add("job_failed", int(may_have_failed and not attrs.job.disabled), label("job_name", name))
             if status.warning_code is not None and not attrs.job.disabled:
                 metrics.add("job_warning_exit_code", status.warning_code, label("job_name", name))
 

@@ -175,7 +175,20 @@ def test_a_status_that_fails_has_no_result(api, cluster, uid):
         None,
         None,
     )
-    assert re.findall(r"^meshcron_job_failed.*", metrics, re.MULTILINE) == ['meshcron_job_failed{job_name="other"} 0']
+    assert re.findall(r"^meshcron_job_failed.*", metrics, re.MULTILINE) == [
+        f'meshcron_job_failed{{job_name="{MARKED}"}} 1',
+        'meshcron_job_failed{job_name="other"} 0',
+    ]
+
+
+@pytest.mark.parametrize("function", [SCHEDULE, RUNS, STATUS])
+def test_a_job_that_cannot_be_shown_precedes_the_ok_jobs_and_counts_in_the_header(admin, cluster, uid, function):
+    cluster.add_job("alpha")
+    cluster.add_execution("alpha")
+    with failing(function, uid):
+        header, _, table = page(admin, "/ui/jobs").partition("</header>")
+    assert table.index(f'/ui/jobs/{MARKED}"') < table.index('/ui/jobs/alpha"')
+    assert "1 cannot run" in header
 
 
 def test_the_counts_name_a_job_whose_recovery_is_unknown(api, admin, uid):
