@@ -18,6 +18,8 @@ REDIRECTS_MAX = 10
 READING = frozenset({"GET", "HEAD", "OPTIONS"})
 """The methods that change nothing. Every other request, and every request with a body, is a *write*."""
 
+_SIGN_IN_PAGE = re.compile(r"/(?:wp-)?(?:log|sign)[-_]?(?:in|on)(?:\.\w+)?(?:;.*)?$", re.IGNORECASE)
+
 
 class RefusedRedirect(Exception):
     """A redirect is not followed. `of_write` says that the job's request is a write, which may have been processed."""
@@ -75,9 +77,13 @@ class Redirects:
         return RefusedRedirect(message, of_write=self._began_as_write)
 
     def _may_be_sign_in(self, target: SplitResult) -> bool:
-        """Whether a page is another one on another host, or is told to return to the job's, as by `?next=/cron`."""
+        """Whether a page is another one on another host, has a name such as `/login`, or is told to return to the
+        job's, as by `?next=/cron`."""
         path = _page(self._first)
         if target.hostname != self.url.hostname and _page(target) != path:
+            return True
+        is_front_page = not (path or self._first.query or self._began_as_write)  # the job checks that the site is up
+        if _SIGN_IN_PAGE.search(_page(target)) and not (is_front_page or _SIGN_IN_PAGE.search(path)):
             return True
         returns = re.compile(rf"(?:^|[=:])(?://[^/&]+)?{re.escape(path) + '/?' if path else '/'}(?:$|[&?#])")
         own, found = (len(returns.findall(_decoded(url.query))) for url in (self._first, target))
