@@ -80,6 +80,16 @@ class Ownership:
         if self.account and (stored := self._service.find_job(name)) and not self.is_visible(stored.job):
             raise self._refusal("name", "is taken by a job that is not yours", "choose another name")
 
+    def check_handover(self, job: Job) -> None:
+        """Raises InvalidRequest if a new user would become the owner of a job, and read the output of other users."""
+        stored = self._service.catalog.named(job.name)
+        if not stored or stored.job.run_as_user == job.run_as_user or not (stored.recorded or stored.open_ids):
+            return
+        if user := self.owner(job):
+            why = f"the token of {user} could then read the job's earlier output"
+            clearing = f"DELETE /v1/jobs/{job.name}/executions"
+            raise InvalidRequest("run_as_user", why, f"add a new job, or disable this one and first send {clearing}")
+
     def is_in_source(self, job: Job, source: str) -> bool:
         """Whether a job has this source, and the caller's files may delete it."""
         return source_of(job) == source and self.is_visible(job) and not self.other_owner(job)

@@ -329,6 +329,19 @@ def test_a_job_that_an_admin_takes_from_the_file_of_a_user_is_pruned_by_nobody(a
     assert ("new" in names(admin), "new" in names(anna)) == (True, False)
 
 
+def test_a_job_does_not_pass_to_a_user_with_the_output_of_another(anna, admin, cluster):
+    for name in ("used", "unused"):
+        cluster.add_job(name, tags=HERE)
+    cluster.add_execution("used")
+    refused = admin("PATCH", "/v1/jobs/used", {"run_as_user": "anna"})
+    assert (refused.status, b"earlier output" in refused.body, "used" in names(anna)) == (400, True, False)
+    assert admin("PATCH", "/v1/jobs/unused", {"run_as_user": "anna"}).status == 200
+    assert admin("PATCH", "/v1/jobs/used", {"run_as_user": "without-token"}).status == 200
+    assert admin("DELETE", "/v1/jobs/used/executions").status == 200
+    assert admin("PATCH", "/v1/jobs/used", {"run_as_user": "anna"}).status == 200
+    assert {"used", "unused"} <= set(names(anna))
+
+
 def test_an_import_keeps_a_password_as_a_variable_and_says_who_can_read_it(anna, admin):
     text = "PGPASSWORD=hunter2\n0 3 * * * dump\n"
     remark = "PGPASSWORD stays a variable, which you and everyone with a role can read"
