@@ -178,13 +178,25 @@ def test_a_refusal_does_not_print_a_command_that_it_would_change(machine):
     assert refused.stderr.endswith("meshcron set tidy-agent1 --no-standalone, and repeat this command\n")
 
 
-def test_apply_warns_if_an_export_undoes_a_take_over(machine, tmp_path):
+@pytest.mark.parametrize("edit", [("DIR=/srv", "DIR=/data"), ("0 3 *", "0 5 *")])
+def test_a_line_that_was_edited_after_its_take_over_is_given_back_with_its_job(machine, edit):
+    import_(machine, "--take-over")
+    machine.file.write_text(machine.file.read_text().replace(*edit))
+    import_(machine, "--give-back")
+    assert [states(machine)[name] for name in ("report-agent1", "tidy-agent1")] == ["disabled", "disabled"]
+
+
+def test_apply_refuses_an_export_that_undoes_a_take_over(machine, tmp_path):
     (file := tmp_path / "jobs.yaml").write_text(machine.run("export", *jobs(machine)).stdout)
     assert "from a crontab" not in machine.run("apply", str(file), "--dry-run").output
     import_(machine, "--take-over")
-    assert "nothing runs the command" in machine.run("apply", str(file), "--dry-run").output
+    assert "nothing runs the command" in machine.run("apply", str(file), code=2).output
+    assert set(states(machine).values()) == {"enabled"}
     file.write_text(machine.run("export", *jobs(machine)).stdout)
     import_(machine, "--give-back")
+    assert "the command runs twice" in machine.run("apply", str(file), code=2).output
+    assert set(states(machine).values()) == {"disabled"}
+    file.write_text(file.read_text().replace("meshcron.line", "note"))
     assert "the command runs twice" in machine.run("apply", str(file), "--dry-run").output
 
 

@@ -8,6 +8,7 @@ from msgspec.structs import asdict
 from meshcron.domain.model import Job
 from meshcron.service.crontab_lines import LineMark
 from meshcron.service.edits import with_current_state
+from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.api.samples import imported
 
 TEXT = "MAILTO=ops\nDIR=/srv\n0 3 * * * test -e flag && tidy\n"
@@ -87,6 +88,42 @@ def test_lines_that_differ_only_in_a_variable_keep_their_own_jobs(admin):
     admin("PATCH", "/v1/jobs/dump-agent1-2", {"env": {"DB": "c"}})
     found = [(line["kind"], line["job"]["name"]) for line in imported(admin, text, user="root") if line["job"]]
     assert found == [("same", "dump-agent1"), ("same", "dump-agent1-2")]
+
+
+@pytest.mark.parametrize("command", ["tidy", "PGPASSWORD=hunter22 tidy"])
+@pytest.mark.parametrize("edit", [("DIR=/srv", "DIR=/data"), ("0 3 *", "0 5 *")])
+def test_an_edited_line_is_not_taken_over_while_its_earlier_job_runs(admin, command, edit):
+    text = f"DIR=/srv\n0 3 * * * {command}\n"
+    last_line(admin, text)
+    admin("PATCH", "/v1/jobs/tidy-agent1", {"disabled": False})
+    for _ in range(2):  # a plain import adds the line's own job, which changes nothing
+        line = last_line(admin, text.replace(*edit), take_over=True)
+        assert (line["kind"], "tidy-agent1 already runs this command" in line["remarks"][0]) == ("left", True)
+        assert last_line(admin, text.replace(*edit))["job"]["name"] == "tidy-agent1-2"
+    admin("DELETE", "/v1/jobs/tidy-agent1")
+    assert last_line(admin, text.replace(*edit), take_over=True)["kind"] == "same"
+
+
+def test_a_second_line_with_the_command_of_a_line_that_is_still_there_is_taken_over(admin):
+    last_line(admin, "0 3 * * * tidy\n")
+    admin("PATCH", "/v1/jobs/tidy-agent1", {"disabled": False})
+    lines = imported(admin, f"0 5 * * * tidy\n{TAKEN_OVER}0 3 * * * tidy\n", user="root", take_over=True)
+    assert ([line["kind"] for line in lines], "this command" in str(lines)) == (["job", "off"], False)
+
+
+@pytest.mark.parametrize(
+    ("user", "text"),
+    [
+        ("root", "0 3 * * PGPASSWORD=hunter22 pg_dump"),
+        ("root", "0 3 * PGPASSWORD='a hunter22' pg_dump"),
+        ("root", "0 3 * * postgres://db:hunter22@host/x dump"),
+        ("", "@daily PGPASSWORD=hunter22 pg_dump"),
+        ("", "0 3 * * * PGPASSWORD=hunter22 pg_dump"),
+    ],
+)
+def test_the_error_of_a_malformed_line_quotes_no_password(admin, user, text):
+    line = last_line(admin, f"{text}\n", user=user)
+    assert (line["kind"], "hunter22" in str(line)) == ("error", False)
 
 
 def test_a_revert_keeps_the_line_that_a_job_remembers_now():
