@@ -22,6 +22,8 @@
       ansible.builtin.copy:
         dest: /etc/meshcron/conf.d/fleet.toml
         mode: "0644"
+        # With an invalid file, no agent would start after the next boot. A new server has no meshcron yet.
+        validate: sh -c '! command -v meshcron || meshcron config list --config %s'
         content: |
           # Ansible overwrites this file.
           tag = {{ meshcron_tags | default([]) | to_json }}

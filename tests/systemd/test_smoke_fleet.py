@@ -49,7 +49,7 @@ def test_check_mode_reports_the_differences_and_changes_nothing(machines):
     assert db2.json("meshcron ls --json") == []
 
 
-def test_the_playbook_activates_the_configuration_of_an_agent_that_does_not_report_its_own(machines):
+def test_the_playbook_activates_a_valid_configuration_even_without_agent_json_and_writes_no_invalid_one(machines):
     """An agent has no `agent.json` while it leaves its own cluster for that of a server which was restarted before."""
     server = server_with_playbook(machines)
     inventory = "meshcron: {hosts: {db1: {ansible_connection: local}}, vars: {meshcron_config: {slots: 7}}}"
@@ -59,6 +59,11 @@ def test_the_playbook_activates_the_configuration_of_an_agent_that_does_not_repo
     server.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml", timeout=280)
 
     assert server.json("meshcron config get slots --json")["in_use"] == 7
+
+    write(server, "fleet/inventory.yaml", inventory.replace("slots", "slotz"))
+    mistyped = server.attempt("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml", timeout=280)
+    assert "did you mean slots?" in mistyped.stdout
+    assert server.run("meshcron config get slots") == "7\n"
 
 
 def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_until_that_stops(machines):
