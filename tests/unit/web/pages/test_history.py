@@ -66,6 +66,17 @@ def test_history_pagination_lists_every_run_exactly_once(admin: Browser, cluster
     assert (len(runs), len(set(runs)), path) == (250, 250, "")
 
 
+def test_the_pages_of_one_job_list_every_run_although_some_were_recorded_late(admin, cluster):
+    """The first page ends with runs that are older than all those of the second page."""
+    cluster.add_job("a")
+    for ago in (*range(200, 150, -1), *range(900, 890, -1), *range(95, 0, -1)):
+        ran(cluster, "a", ago=ago)
+    first = page(admin, "/ui/history?job=a")
+    second = page(admin, re.search(r'<a href="([^"]*)">Older runs', first)[1].replace("&amp;", "&"))
+    runs = re.findall(r'<td><a href="(/ui/runs/[^"]*)"', first + second)
+    assert (len(runs), len(set(runs))) == (155, 155)
+
+
 @pytest.fixture
 def in_berlin(monkeypatch):
     with monkeypatch.context() as patch:
