@@ -147,6 +147,7 @@ def test_notify_add_sends_the_content_of_the_ca_file_instead_of_its_path(cli: An
 def test_notify_add_names_the_time_zone_of_the_daily_summary(
     cli: Any, agent: Any, here: str, options: tuple[str, ...], sent: str | None, time: str
 ) -> None:
+    agent.will_respond("GET", "/v1/notify", Reply(200, []))
     agent.will_respond("POST", "/v1/notify", Reply(201, receiver("ops", digest="07:00", timezone=sent or "")))
     result = cli("notify", "add", "ops", "ops@example.org", "--digest", "07:00", *options, env={"TZ": here})
     assert f"The daily summary is sent at {time}" in result.stderr.splitlines()
@@ -162,10 +163,13 @@ def test_notify_add_names_the_time_zone_of_the_daily_summary(
         (receiver("other", digest="06:00", timezone=""), "Asia/Tokyo"),
     ],
 )
-def test_a_replaced_summary_keeps_its_time_zone_and_a_new_one_gets_the_local_zone(
-    cli: Any, agent: Any, stored: dict[str, Any], sent: str | None
+@pytest.mark.parametrize("options", [(), ("--replace",)], ids=["repeated", "replaced"])
+def test_a_stored_summary_keeps_its_time_zone_and_a_new_one_gets_the_local_zone(
+    cli: Any, agent: Any, stored: dict[str, Any], sent: str | None, options: tuple[str, ...]
 ) -> None:
+    """Without --replace, the agent accepts an existing name only with the same settings."""
     agent.will_respond("GET", "/v1/notify", Reply(200, [stored]))
+    agent.will_respond("POST", "/v1/notify", Reply(201, receiver("ops", digest="07:00")))
     agent.will_respond("PUT", "/v1/notify/ops", Reply(200, receiver("ops", digest="07:00")))
-    result = cli("notify", "add", "ops", "root", "--digest", "07:00", "--replace", env={"TZ": "Asia/Tokyo"})
+    result = cli("notify", "add", "ops", "root", "--digest", "07:00", *options, env={"TZ": "Asia/Tokyo"})
     assert (result.exit_code, agent.requests[-1].body.get("timezone")) == (0, sent)
