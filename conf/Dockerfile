@@ -27,6 +27,8 @@ RUN touch /opt/meshcron/container-image
 FROM python
 COPY --from=build /opt/meshcron /opt/meshcron
 RUN ln -s /opt/meshcron/bin/meshcron /usr/local/bin/ && install -d -m 700 /var/lib/meshcron /etc/meshcron
+# Scripts of jobs name this path. The base image has its Python only in /usr/local.
+RUN test -e /usr/bin/python3 || ln -s /usr/local/bin/python3 /usr/bin/python3
 # A job that writes a backup there must fail without a volume, because its file would be deleted with the container.
 RUN rm -rf /var/backups
 ENV LANG=C.UTF-8

@@ -51,6 +51,19 @@ def test_each_direct_and_indirect_dependency_is_pinned_within_its_range(extra, f
     assert unpinned == [], "run scripts/constraints"
 
 
+@pytest.mark.parametrize("has_own", [False, True], ids=["slim image", "image with Debian's Python"])
+def test_the_image_has_a_python_in_usr_bin(tmp_path: Path, has_own: bool) -> None:
+    """This test runs one step of the Dockerfile in a directory. tests/systemd/test_container.py builds the image."""
+    [step] = re.findall(r"(?m)^RUN (.*/usr/bin/python3.*)", (ROOT / "conf/Dockerfile").read_text())
+    for directory in ("usr/local/bin", "usr/bin"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "usr/local/bin/python3").write_text("the image's")
+    if has_own:
+        (tmp_path / "usr/bin/python3").write_text("Debian's")
+    subprocess.run(["sh", "-c", step.replace(" /usr/", ' "$PWD"/usr/')], cwd=tmp_path, check=True)
+    assert (tmp_path / "usr/bin/python3").read_text() == ("Debian's" if has_own else "the image's")
+
+
 @pytest.mark.parametrize("installer", ["scripts/install", "scripts/embed", "conf/Dockerfile"])
 def test_each_installer_uses_the_pinned_versions(installer: str) -> None:
     """This test only reads the installers' text. The tests in tests/systemd run them."""
