@@ -12,6 +12,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.due_ticks import DueTicks, next_new_tick, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
+from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Job
 from meshcron.domain.run_variables import logical_us, whole_second_us
@@ -91,6 +92,14 @@ def repeats_run(state: JobState, last_run_wall_us: int) -> bool:
 
 
 # Time zones
+
+
+def position_after_zone_change(old: JobState, job: Job, position: Position) -> Position:
+    """Correct the position of an edited job, so that it does not repeat a run that new zone rules have put later."""
+    cursor_us, tick = position
+    was_passed_over = 0 < tick < old.next_wall_us and tick <= old.cursor_wall_us + ZONE_SHIFT_US
+    is_repeat = was_passed_over and job.timing == old.job.timing and zone_of(job.schedule, job.timezone) != "UTC"
+    return (cursor_us, old.next_wall_us) if is_repeat else position
 
 
 def position_in_zone(rules: DueTicks, state: JobState, wall_us: int) -> Position | None:

@@ -148,10 +148,14 @@ def test_the_next_run_follows_new_rules_of_its_zone(set_offset, standalone, rest
 
 
 @by_leader_and_machine
-def test_new_rules_of_a_zone_do_not_repeat_the_last_run(set_offset, standalone):
+@pytest.mark.parametrize("edits", [0, 2])
+def test_new_rules_of_a_zone_do_not_repeat_the_last_run(set_offset, standalone, edits):
     lab = lab_with_job(schedule="3 8 * * *", timezone=ZONE, standalone=standalone)
     go_to(lab, 200)
     set_offset(-2)
     lab.crash()
+    for number in range(edits):
+        go_to(lab, 220 + number)
+        edit(lab, description=str(number))
     go_to(lab, 320)
     assert (runs(lab), lab.view().next_wall_us) == ([(180, "08:03")], second(86_400 + 300))
