@@ -72,6 +72,21 @@ def exact_times(screen: Screen, given: Job, timezone: str) -> Job:
     return exact
 
 
+def moved_days(stored: Job, changes: Job) -> Job:
+    """The limits that keep a job's first and last day if the changes give it another zone. A time of day stays."""
+    old = zone_of(stored["schedule"], stored["timezone"])
+    new = zone_of(changes.get("schedule") or stored["schedule"], changes.get("timezone", stored["timezone"]))
+    moved: Job = {}
+    for key in LIMITS if old != new else ():
+        if key not in changes and (instant_us := times.read(stored.get(key))):
+            is_end = key == "expires_at"
+            with suppress(ValueError, OverflowError, KeyError):  # this machine may lack the zone
+                day = times.local(instant_us, old).date().isoformat()
+                if times.read(in_zone(day, old, is_end=is_end)) == instant_us:
+                    moved[key] = in_zone(day, new, is_end=is_end)
+    return moved
+
+
 def _with_date(text: str, zone: str, now_us: int) -> str:
     """Replace `tomorrow` or `friday 20:00` with its date in a zone. Any other text is returned unchanged."""
     if ":" in text or text.isalpha():
