@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from meshcron.domain.children import ParentResult, can_start
 from meshcron.domain.commands import JobView
+from meshcron.domain.health import problems_of
+from meshcron.formats.pending import Join
 from meshcron.pacing import paced
 from meshcron.service.service import Service
 
@@ -33,13 +35,16 @@ async def started_by(service: Service, names: Sequence[str]) -> set[str]:
         for child in service.jobs(parent.dependents if parent else ()):
             job, join = child.job, service.catalog.joins.get(child.uid)
             others = service.jobs(job.parent_jobs) if join else ()
-            present = {
-                other_parent.job.name
-                for other_parent in others
-                if join and join.has_result(other_parent.job.name, other_parent.uid, now_us)
-            }
+            present = {other.job.name for other in others if join and _has_result(service, join, other, now_us)}
             if job.name not in started and follows(child, "success") and set(job.parent_jobs) - present <= succeeding:
                 started.add(job.name)
                 succeeding.add(job.name)
                 queue.append(job.name)
     return started
+
+
+def _has_result(service: Service, join: Join, parent: JobView, now_us: int) -> bool:
+    """Whether a parent has triggered a child in this round, and no newer run of it has failed or was missed."""
+    records = service.catalog.health.by_job.get(parent.uid, {}).values()
+    times = (problem.as_of_wall_us for record in records for problem in problems_of(parent.job, record))
+    return join.has_result(parent.job.name, parent.uid, now_us, after_us=max(times, default=-1))

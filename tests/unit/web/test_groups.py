@@ -11,9 +11,11 @@ from meshcron.domain.constants import DAY_US, INDEFINITE_US, PAUSED_BY_FAILURES
 from meshcron.domain.model import MONITOR, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import MISSED
+from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.errors import OutcomeUnknown
-from meshcron.formats.pending import Join
+from meshcron.formats.pending import Join, ParentRun
 from meshcron.service.actions.groups import NEWER, RUNNING
+from meshcron.text.times import instant_text
 from meshcron.web import group_actions
 from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
@@ -183,6 +185,19 @@ def test_a_descendant_is_left_out_only_if_the_chosen_jobs_will_trigger_it(admin,
     question = submit(admin, page(admin, "/ui/"), do="run_all")
     assert report(question)[1] == {"triggered by the success of a parent job": "always grandchild half-triggered"}
     assert (submit(admin, question), started(cluster)) == ("", ["both", "cleanup", "cut-off", "root"])
+
+
+@pytest.mark.parametrize(("ended_us", "jobs"), [(NOW_US - 2 * DAY_US, ["child", "root"]), (NOW_US - 1, ["root"])])
+def test_a_child_is_started_if_the_result_of_its_other_parent_precedes_a_failure(admin, cluster, ended_us, jobs):
+    cluster.add_job("root")
+    other, child = cluster.add_job("other"), cluster.add_job("child", parent_jobs=("root", "other"))
+    fail(cluster, ["other"], "another error", env={LOGICAL_TIME: instant_text(NOW_US - DAY_US)})
+    fail(cluster, ["root", "child", "third"])
+    cluster.views["root"] = replace(cluster.views["root"], dependents=("child",))
+    result = ParentRun(other.uid, "", ended_us, ended_us, "schedule", until_wall_us=NOW_US + DAY_US)
+    cluster.joins[child.uid] = Join(child.uid, (), runs=(result,))
+    submit(admin, submit(admin, page(admin, "/ui/"), do="run_all"))
+    assert started(cluster) == [*jobs, "third"]
 
 
 def test_unconfirmed_starts_are_reported_and_a_second_submit_has_the_same_idempotency_keys(admin, cluster):
