@@ -175,7 +175,7 @@ class Home:
     def meshcron(self, *args: str) -> str:
         """Run a command on the server, and return its output."""
         command = [*self._lan.network.inside("server"), sys.executable, "-m", "meshcron", *args]
-        variables = environment(MESHCRON_DATA_DIR=str(self.server.directory))
+        variables = environment(MESHCRON_DATA_DIR=str(self.server.directory), MESHCRON_JOB_TIMEZONE=BERLIN.key)
         done = subprocess.run(
             command, env=variables, input="secret\n", capture_output=True, text=True, check=False, timeout=WAIT_SECONDS
         )
