@@ -11,6 +11,7 @@ import shlex
 import stat
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
@@ -88,16 +89,13 @@ def has_had_a_key(data_dir: Path) -> bool:
 def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
     """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
 
-    If a different key is already saved, it is kept, and a warning says which key is used. Another warning is logged if
-    the key file or the data directory is world-readable. Without `save`, there are only the warnings: on etcd, a saved
-    key is never used.
+    If a different key is already saved, it is kept, and a warning says which key is used. A world-readable key file is
+    made private, and a world-readable data directory gets a warning. Without `save`, the key is not saved: on etcd, a
+    saved key is never used.
     """
     file = data_dir / FILE_NAME
     if _all_can_read(found, data_dir):
-        log.warning(
-            "every user of this machine can read the cluster key, and so run commands on all machines",
-            remedy=f"chmod 600 {shlex.quote(found.source)}",
-        )
+        _make_private(found, data_dir)
     if remedy := exposure_remedy(data_dir):
         log.warning(EXPOSED, remedy=remedy)
     if file.exists():
@@ -109,6 +107,24 @@ def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
             )
     elif save and found.source == VARIABLE:
         write_private(file, found.key.text + "\n")
+
+
+def _make_private(found: FoundKey, data_dir: Path) -> None:
+    """Remove the permissions of other users, which a file from a shell's redirection has. The group keeps its own."""
+    file = Path(found.source)
+    with suppress(OSError):  # a read-only mount, or the file of another user
+        file.chmod(stat.S_IMODE(file.stat().st_mode) & ~stat.S_IRWXO)
+    if _all_can_read(found, data_dir):
+        log.warning(
+            "every user of this machine can read the cluster key, and so run commands on all machines",
+            remedy=f"chmod 600 {shlex.quote(found.source)}",
+        )
+    else:
+        log.warning(
+            "every user of this machine could read the cluster key, so the agent has made its file private",
+            file=found.source,
+            remedy="if you do not trust them all: meshcron key rotate",
+        )
 
 
 def _all_can_read(found: FoundKey, data_dir: Path) -> bool:

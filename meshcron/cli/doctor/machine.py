@@ -85,7 +85,7 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
             return None, Finding("key", "not_checked", "the key file is not readable", "run this command as root")
         return None, Finding("key", "problem", error.cause, error.remedy)
     if found is None and (has_started or (settings and settings.join)):
-        remedy = 'put the output of "meshcron key show --secret" from another machine into /etc/meshcron/cluster.key'
+        remedy = 'copy "meshcron key show --secret" from another machine into /etc/meshcron/cluster.key (mode 0600)'
         return None, Finding("key", "problem", "the cluster key is missing", remedy)
     if found is None:
         return None, Finding("key", "not_checked", "there is no cluster key yet; the first start creates one")

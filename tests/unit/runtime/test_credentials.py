@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import tempfile
 from pathlib import Path
@@ -122,25 +123,37 @@ def test_a_key_from_the_environment_is_saved_in_the_data_directory(tmp_path: Pat
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_world_readable_key_file_causes_a_warning(tmp_path: Path) -> None:
-    """Anyone who can read the cluster key can run commands on every machine, so the agent warns about a key file with
-    mode 0644. A key file inside the data directory is exempt, because only the agent's user can enter that directory.
-    """
-    directory = tmp_path / "data"
+@pytest.mark.parametrize(
+    ("name", "before", "after"),
+    [("key", 0o644, 0o640), ("key", 0o444, 0o440), ("key", 0o640, 0o640), ("data/cluster.key", 0o644, 0o644)],
+)
+def test_a_world_readable_key_file_is_made_private(tmp_path: Path, name: str, before: int, after: int) -> None:
+    """Anyone who can read the cluster key can run commands on every machine. A key file inside the data directory is
+    exempt, because only the agent's user can enter that directory."""
+    directory, file, key = tmp_path / "data", tmp_path / name, new_key()
     directory.mkdir()
-    for file, mode, warned in (
-        (tmp_path / "my key", 0o644, True),
-        (tmp_path / "my key", 0o640, False),
-        (tmp_path / "my key", 0o600, False),
-        (directory / "cluster.key", 0o644, False),
-    ):
-        key = new_key()
-        file.write_text(key.text)
-        file.chmod(mode)
-        with capture_logs() as lines:
-            keep_key(FoundKey(key, str(file)), directory)
-        (directory / "cluster.key").unlink(missing_ok=True)
-        assert [one["remedy"] for one in lines] == [f"chmod 600 '{file}'"] * warned
+    file.write_text(key.text)
+    file.chmod(before)
+    with capture_logs() as lines:
+        keep_key(FoundKey(key, str(file)), directory)
+    assert file.stat().st_mode & 0o777 == after
+    assert ["key rotate" in line["remedy"] for line in lines] == [True] * (before != after)
+
+
+def test_a_world_readable_key_file_on_a_read_only_mount_causes_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    directory, file, key = tmp_path / "data", tmp_path / "my key", new_key()
+    directory.mkdir()
+    file.write_text(key.text)
+    file.chmod(0o644)
+    monkeypatch.setattr(Path, "chmod", refuse)
+    with capture_logs() as lines:
+        keep_key(FoundKey(key, str(file)), directory)
+    assert [line["remedy"] for line in lines] == [f"chmod 600 '{file}'"]
 
 
 @pytest.mark.parametrize(
