@@ -228,9 +228,14 @@ def kind_of(to: str) -> str:
     return "ping" if ping_service(to) and not _reports_failure(to) else "webhook"
 
 
+def hides_failures(receiver: Receiver) -> bool:
+    """Whether a webhook sends problems to a ping URL. The receiver must be decrypted."""
+    return receiver.kind == "webhook" and kind_of(receiver.to) == "ping" and not _GOOD_NEWS.issuperset(receiver.on)
+
+
 def kind_warnings(name: str, receiver: Receiver) -> list[str]:
     """Return a warning if a webhook sends problems to a ping URL. The receiver must be decrypted."""
-    if receiver.kind != "webhook" or kind_of(receiver.to) != "ping" or _GOOD_NEWS.issuperset(receiver.on):
+    if not hides_failures(receiver):
         return []
     remedy = f"meshcron notify add {name} URL --kind ping --replace{'' if receiver.every_job else ' --only-named'}"
     return [f"it is a webhook, so {ping_service(receiver.to)} takes each failure for a success. Try: {remedy}"]
