@@ -22,9 +22,15 @@ def ends_with_year(fields: Sequence[str]) -> bool:
 
 def year_warning(schedule: str) -> str:
     """A warning if a valid schedule has such an expression, or ""."""
+    cause = misread_year(schedule)
+    return cause and f"{cause}; {WITHOUT_YEAR}"
+
+
+def misread_year(schedule: str) -> str:
+    """How the first such expression of a schedule is read here, or "" if it has none."""
     for expression in schedule.split(";"):
         if ends_with_year(fields := [field for field in expression.split() if "=" not in field]):  # without TZ=
             read = f"so it is read as second {fields[0]}, minute {fields[1]}, hour {fields[2].replace('?', '*')}"
             cause = f'"{" ".join(fields)}" seems to end with a year, as in AWS, but six fields begin with the seconds'
-            return f"{cause}, {read}; {WITHOUT_YEAR}"
+            return f"{cause}, {read}"
     return ""

@@ -38,7 +38,6 @@ JOBS = {
         {"schedule": "0 0 1 1 *", "standalone": True, "retries": 3},
     ),
     "cannot exclude machines": ("--tag role!=db", {"tags": {"role!": "db"}}),
-    "seems to end with a year": ("", {"schedule": "0 9 * * ? *"}),
     "set -e ends": ("--warning-code 24", {"command": "set -e; rsync a b; prune", "warning_exit_codes": [24]}),
     "needs run_as": (f"--user {OTHER_USER}", {"run_as_user": OTHER_USER}),
 }

@@ -1,6 +1,7 @@
 """The advice for jobs that run more often than their author expects."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.unit.service.advice.reviewed import job, member, messages, review
 
@@ -26,9 +27,10 @@ def test_a_request_with_both_a_parent_and_a_schedule_gets_only_a_hint(patch):
 
 
 @pytest.mark.parametrize("schedule", ["0 9 * * ? *", "0 9 ? * 2 *", "TZ=UTC 0/5 * * * ? *", "@daily; 0 9 1 * ? *"])
-def test_a_schedule_of_aws_gets_a_warning(schedule):
-    assert ["seems to end with a year" in one for one in messages(ALONE, schedule=schedule)] == [True]
-    assert messages(ALONE, {"timeout": "1h"}, schedule=schedule) == []
+def test_a_stored_schedule_of_aws_gets_a_warning(schedule):
+    stored = replace(job(), schedule=schedule)
+    assert ["seems to end with a year" in advice.text for advice in review(ALONE).of_stored(stored)] == [True]
+    assert review(ALONE).of_planned(stored, {"timeout": "1h"}) == []
 
 
 @pytest.mark.parametrize("schedule", ["0 9 * * * *", "0 0 9 * * ?", "0 0 9 ? * *", "0 9 * * ?", "TZ=UTC 0 ? * * *"])
