@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, time
 
+from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import local, names_day, read
 from meshcron.cli.jobs.jobs import Job, zone
@@ -24,10 +25,22 @@ def zone_note(screen: Screen, job: Job, at: str) -> str:
 
 def warn_of_other_day(screen: Screen, job: Job, option: str, typed: str | None, at: str) -> None:
     """Warn if a user has typed a day, and that instant is on another day in the job's zone."""
+    if typed and names_day(typed) and (mismatch := _other_day(screen, job, at)):
+        screen.warning(f'{option} "{typed}" {mismatch}; --day takes the days of that zone')
+
+
+def refuse_other_day(screen: Screen, job: Job, typed: str, at: str) -> None:
+    """Raise Failure if the day of `--as-of` begins on another day in the job's zone, which the run would be for."""
+    if mismatch := _other_day(screen, job, at):
+        here, there = _both(screen, job, at)
+        day = here.date()
+        midnight = datetime.combine(day, time(), there.tzinfo).isoformat(timespec="minutes")
+        raise Failure(f'--as-of "{typed}" {mismatch}. Try: --day {day}, or --as-of {midnight}', USAGE)
+
+
+def _other_day(screen: Screen, job: Job, at: str) -> str:
     here, there = _both(screen, job, at)
-    if typed and names_day(typed) and here.date() != there.date():
-        where = f"{there:%F} in the job's time zone, {logical_zone(job)}"
-        screen.warning(f'{option} "{typed}" is on {where}; --day takes the days of that zone')
+    return f"is on {there:%F} in the job's time zone, {logical_zone(job)}" if here.date() != there.date() else ""
 
 
 def _both(screen: Screen, job: Job, at: str) -> tuple[datetime, datetime]:

@@ -191,7 +191,7 @@ def test_options_that_are_invalid_or_would_be_ignored_are_refused(cli, agent, op
 @pytest.mark.parametrize(
     ("typed", "sent"),
     [
-        ("2025-07-01", "2025-06-30T22:00:00Z"),
+        ("2025-07-01T00:00", "2025-06-30T22:00:00Z"),
         ("2025-10-26T02:30", "2025-10-26T00:30:00Z"),
         ("2025-10-26T02:30+01:00", "2025-10-26T01:30:00Z"),
         ("2025-07-01 --utc", "2025-07-01T00:00:00Z"),

@@ -196,14 +196,22 @@ def test_the_plan_says_if_records_will_be_pruned(cli, agent, runs, is_pruned):
 
 @pytest.mark.parametrize("option", ["--as-of", "--since"])
 @pytest.mark.parametrize(
-    ("typed", "warns"), [("2026-01-01", True), ("2026-01-01T00:00Z", False), ("1d", False), ("00:00", False)]
+    ("typed", "warns"), [("2026-01-01T00:00", True), ("2026-01-01T00:00Z", False), ("1d", False), ("00:00", False)]
 )
 def test_run_names_the_jobs_zone_and_warns_if_a_typed_day_is_another_day_there(cli, agent, option, typed, warns):
     agent.jobs["export"] |= NEW_YORK
     result = cli("run", "export", option, typed, "--utc", *["--dry-run"] * (option == "--since"))
-    warning = f"""warning: {option} "2026-01-01" is on 2025-12-31 in the job's time zone, America/New_York;"""
+    warning = f"""warning: {option} "{typed}" is on 2025-12-31 in the job's time zone, America/New_York;"""
     assert "The job's time zone is America/New_York, where 2026-01-01 0" in result.output
     assert (warning in result.stderr, result.stderr.count("warning")) == (warns, warns)
+
+
+def test_as_of_starts_no_run_if_its_day_begins_on_another_day_in_the_jobs_zone(cli, agent):
+    agent.jobs["export"] |= NEW_YORK
+    refused = cli("run", "export", "--as-of", "2026-01-01", "--utc")
+    assert (refused.exit_code, [request for request in agent.requests if request.path == START]) == (2, [])
+    assert "Try: --day 2026-01-01, or --as-of 2026-01-01T00:00-05:00" in refused.stderr
+    assert cli("run", "export", "--as-of", "2026-01-01T00:00-05:00", "--utc").exit_code == 0
 
 
 @pytest.mark.parametrize("here", ["America/New_York"], indirect=True)
