@@ -103,7 +103,7 @@ def test_containerized_agent_runs_and_stops_jobs_in_other_containers(machines):
     """PID 1 of the container `db` is not root, so the agent needs SYS_PTRACE to recognize the job's processes."""
     host, meshcron = start_with_docker(machines), "docker exec -i meshcron meshcron"
     engines.start_container(host, "docker", "db", labels=LABELS, options="--user app")
-    host.run(f"{meshcron} import ofelia", stdin="y\n")
+    host.run(f"{meshcron} import ofelia --tz UTC", stdin="y\n")
     [job] = host.json(f"{meshcron} ls --json")
     host.run(f"{meshcron} set {job['name']} --timeout 5s")
     assert host.attempt(f"{meshcron} run {job['name']} --wait").returncode != 0

@@ -126,6 +126,29 @@ def test_the_tz_option_applies_only_to_jobs_without_a_time_zone(cluster: Cluster
     assert [each.get("timezone") for each in cluster.jobs().values()] == ["Europe/Berlin", "Asia/Tokyo", None]
 
 
+def test_the_tz_option_is_required_if_dkron_has_planned_a_run_outside_utc(cluster: Cluster) -> None:
+    jobs = [job("a", schedule="0 0 3 * * *", next="2030-01-31T02:00:00Z"), job("b")]
+    assert "not a time of its schedule in UTC" in cluster.import_(jobs, code=2)
+    assert cluster.jobs() == {}
+    cluster.import_(jobs, "--tz", "Europe/Berlin")
+    assert cluster.jobs()["a"]["timezone"] == "Europe/Berlin"
+    assert "Already imported" in cluster.import_(jobs)
+
+
+def test_a_planned_run_that_says_nothing_against_utc_needs_no_tz_option(cluster: Cluster) -> None:
+    planned = {"schedule": "0 0 3 * * *", "next": "2030-01-31T02:00:00Z"}
+    variants: list[dict[str, Any]] = [
+        {"next": "2030-01-31T03:00:00Z"},
+        {"next": "0001-01-01T00:00:00Z"},
+        {"timezone": "Europe/Berlin"},
+        {"schedule": "@every 1h"},
+        {"schedule": "0 ~ 3 * * *"},
+        {"parent_job": "job0"},
+    ]
+    cluster.import_([job(f"job{number}", **planned | variant) for number, variant in enumerate(variants)])
+    assert len(cluster.jobs()) == len(variants)
+
+
 def test_an_unsupported_job_is_skipped_with_its_descendants(cluster: Cluster) -> None:
     jobs = [job("queue", executor="kafka"), job("child", parent_job="queue"), job("last", parent_job="child")]
     output = cluster.import_([*jobs, job("good")], code=2)

@@ -28,9 +28,14 @@ def labels(**jobs):
 
 @pytest.fixture
 def containers(cli, tmp_path, monkeypatch):  # noqa: F811
-    """A function that sets the containers of this machine."""
+    """A function that sets the containers of this machine. It adds one for Ofelia if there is none."""
+
+    def set_containers(found, **details):
+        has_scheduler = any("ofelia.service" in container for container in found.values())
+        fake_engine(tmp_path / "docker", found if has_scheduler else found | {"scheduler": OFELIA}, details=details)
+
     monkeypatch.setenv("PATH", str(tmp_path))
-    yield lambda found, **details: fake_engine(tmp_path / "docker", found, details=details)
+    yield set_containers
     for name in jobs(cli):
         cli("rm", name)
 
@@ -242,6 +247,19 @@ def test_the_tz_option_is_required_if_the_time_zone_of_ofelia_is_unknown(cli, co
     assert "Ofelia's time zone is unknown" in cli("import", "ofelia", "--yes", code=2).output
     cli("import", "ofelia", "--yes", "--tz", "Europe/Berlin")
     assert field(cli, "timezone") == {"db-dump": "Europe/Berlin"}
+
+
+@pytest.mark.usefixtures("containers")
+def test_the_tz_option_is_required_for_a_new_time_of_day_if_ofelia_is_stopped(cli, tmp_path):  # noqa: F811
+    often = DUMP | {"schedule": "@every 5m"}
+    fake_engine(tmp_path / "docker", {"db": labels(often=often)})
+    cli("import", "ofelia", "--yes")
+    fake_engine(tmp_path / "docker", {"db": labels(often=often, dump=DUMP)})
+    assert "unknown, because its container is not running" in cli("import", "ofelia", "--yes", code=2).output
+    assert list(jobs(cli)) == ["db-often"]
+    cli("import", "ofelia", "--yes", "--tz", "Europe/Berlin")
+    assert field(cli, "timezone") == {"db-dump": "Europe/Berlin", "db-often": None}
+    assert "meshcron enable db-dump db-often" in cli("import", "ofelia").output
 
 
 def test_a_dry_run_names_the_ofelia_notification_labels_but_hides_their_values(cli, containers):  # noqa: F811
