@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
+from meshcron.service.job_metadata import is_from_user
 from meshcron.service.schema import fields, job_json
 
 KEYS = tuple(field.name for field in REQUEST_FIELDS)
@@ -72,9 +73,11 @@ def checked(job: Job) -> Job:
 def literal_credentials(job: Job) -> list[str]:
     """A warning for each part of an http job that seems to contain a password or token instead of a variable."""
     config = (job.executor_config or {}) if job.executor == "http" else {}
+    remedy = "store it with meshcron secret set NAME, add NAME to the job's secrets, and write ${NAME} in its place"
+    if is_from_user(job):  # a user token cannot use secrets
+        remedy = "send the request with a command that reads it from a file of yours, such as curl --config FILE"
     return [
-        f"executor_config.{key} seems to contain a password or token, which every viewer can read; "
-        "store it with meshcron secret set NAME, add NAME to the job's secrets, and write ${NAME} in its place"
+        f"executor_config.{key} seems to contain a password or token, which every viewer can read; {remedy}"
         for key in ("url", "headers", "body")
         if any(not _VARIABLE.search("".join(found)) for found in _CREDENTIALS.findall(config.get(key, "")))
     ]

@@ -55,3 +55,9 @@ def test_setting_a_cron_variable_on_a_job_gets_advice_to_use_the_equivalent_opti
 def test_a_suggested_fix_is_worded_differently_for_the_cli_a_job_file_and_the_web_form(edit, options, in_file, in_form):
     found = [Advice("", "", (edit,)).remedy_text("a", style) for style in ("command", "file", "form")]
     assert found == [f"meshcron set a {options}", in_file, in_form]
+
+
+@pytest.mark.parametrize(("minutes", "remedies"), [("30", ["meshcron set dump --jitter 30m"]), ("0", [])])
+def test_the_remedy_for_random_delay_keeps_the_schedule(minutes, remedies):
+    found = messages([], env={"RANDOM_DELAY": minutes})
+    assert [message.partition("Try: ")[2] for message in found] == remedies
