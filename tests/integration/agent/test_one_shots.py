@@ -68,7 +68,7 @@ def test_each_manual_run_of_an_ephemeral_job_before_its_time_warns_once(agent, c
     wait_for(lambda: agent.call("GET", "/v1/jobs/early")["error_count"], "the first run")
     (failed,) = agent.call("GET", "/v1/jobs/early/executions")
     assert cli("run", "early", "--again", failed["run_id"], "--wait", code=1).stderr.count(CANCELS) == 1
-    assert CANCELS not in cli("run", "early", "--as-of", "2020-01-01", "--wait", code=1).stderr  # a backfill
+    assert CANCELS not in cli("run", "early", "--as-of", "2020-01-01T00:00Z", "--wait", code=1).stderr  # a backfill
     assert CANCELS not in cli("set", "early", "--", "true").stderr
     messages = cli("run", "early", "--wait").stderr
     assert (messages.count(CANCELS), '"meshcron exec"' in messages, is_gone(agent, "early")) == (1, True, True)
