@@ -51,6 +51,7 @@ def test_import_does_not_copy_machine_variables_that_are_unknown_or_that_cron_do
         ("MAILTO=a@example.org\nMAILFROM=$(id)@example.org", "a@example.org", f"{ADD} --from '$(id)@example.org'"),
         ("", "", f"meshcron set NAME --owner-email root@localhost && {ADD}"),
         ('MAILTO=""', "", ""),
+        ("MAILTO=/dev/null", "", ""),
     ],
 )
 def test_crontab_import_suggests_the_commands_that_keep_mailing_job_output(
