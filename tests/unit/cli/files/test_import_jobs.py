@@ -26,10 +26,17 @@ def saved(file: Path, data: bytes = b"@daily a\n@daily b\n") -> Crontab:
 def test_a_failed_takeover_gives_back_to_cron_only_the_lines_that_were_not_imported(tmp_path: Path) -> None:
     """`--take-over` moves two crontab lines to meshcron, and the agent fails after the first. The first line stays
     commented out in the crontab, and the second is active again."""
-    client = Mock(call=Mock(side_effect=[None, Failure("gone", NO_AGENT)]))
+    client = Mock(call=Mock(side_effect=[Mock(value={}), Failure("gone", NO_AGENT)]))
     with pytest.raises(Failure, match="gone"):
         _take_over(client, saved(tmp_path / "tab"), PLAN)
     assert (tmp_path / "tab").read_text() == f"{TAKEN_OVER}@daily a\n@daily b\n"
+
+
+def test_a_takeover_says_if_the_machine_has_not_received_a_job(tmp_path, capsys):
+    """Its line is commented out, so nothing runs the command until then."""
+    responses = [Mock(value={}), Mock(value={"warnings": ["one is offline, and has not received job2 yet"]})]
+    assert _take_over(Mock(call=Mock(side_effect=responses)), saved(tmp_path / "tab"), PLAN) == 2
+    assert "warning: job2: one is offline, and has not received job2 yet\n" in capsys.readouterr().err
 
 
 def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path: Path) -> None:
