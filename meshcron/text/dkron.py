@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from meshcron.text import secret_variables
+from meshcron.text.command_passwords import without_assigned
 from meshcron.text.dkron_command import escape_literals, runs_in_background, split
 
 VISIBLE = str.maketrans({"\t": "<tab>", "\n": "<newline>"})
@@ -60,18 +61,20 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
 
 
 def without_passwords(job: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
-    """Take the passwords out of the `env` of a converted job. A job that had some gets `command` and `shell`."""
+    """Take the passwords out of a converted job. A job that had some gets `command` and `shell`."""
     config = job["executor_config"] if isinstance(job.get("executor_config"), dict) else {}
-    if job.get("command") or not all(isinstance(config.get(key), str) for key in ("command", "env")):
+    env, shell = config.get("env") or "", _shell_word(job, config)
+    if job.get("command") or not (isinstance(config.get("command"), str) and isinstance(env, str)):
         return job, {}
-    entries = config["env"].split(",")
-    _, passwords = secret_variables.split(dict(entry.split("=", 1) for entry in entries if "=" in entry))
-    shell = _shell_word(job, config)
+    entries = env.split(",")
+    variables = dict(entry.split("=", 1) for entry in entries if "=" in entry)
+    command, assigned = without_assigned(config["command"], variables, shell=shell in WITH_SHELL)
+    passwords = secret_variables.split(variables)[1] | assigned
     if not passwords or shell not in WITH_SHELL | WITHOUT_SHELL:  # the agent refuses any other word
         return job, {}
     rest = {key: value for key, value in config.items() if key not in {"command", "shell"}}
     rest["env"] = ",".join(entry for entry in entries if entry.partition("=")[0] not in passwords)
-    return job | {"command": config["command"], "shell": shell in WITH_SHELL, "executor_config": rest}, passwords
+    return job | {"command": command, "shell": shell in WITH_SHELL, "executor_config": rest}, passwords
 
 
 def _shell_word(job: dict[str, Any], config: dict[str, Any]) -> str:

@@ -264,6 +264,22 @@ def test_the_plan_proposes_a_umask_only_for_commands(cluster: Cluster) -> None:
     assert "meshcron set JOB --umask 022" in cluster.import_(job("a"), "--dry-run")
 
 
+def test_passwords_that_a_command_assigns_become_secrets(cluster: Cluster) -> None:
+    configs = {
+        "a": {"command": "API_KEY=hunter2 dump | API_KEY='hunter2 b' send", "shell": "true"},
+        "b": {"command": "sh -c 'API_KEY=hunter2c dump'", "env": "A=1"},
+    }
+    output = cluster.import_([job(name, executor_config=config) for name, config in configs.items()])
+    assert [(each["command"], *each["secrets"]) for each in cluster.jobs().values()] == [
+        ('API_KEY="$API_KEY_1" dump | API_KEY="$API_KEY_2" send', "API_KEY_1", "API_KEY_2"),
+        ("""export API_KEY_1="$API_KEY_1_DKRON"; exec sh -c 'API_KEY="$API_KEY_1" dump'""", "API_KEY_1_DKRON"),
+    ]
+    assert "hunter2" not in output + str(cluster.jobs())
+    cluster.run("rm", *configs)
+    for name in ("API_KEY_1", "API_KEY_2", "API_KEY_1_DKRON"):
+        cluster.run("secret", "rm", name)
+
+
 def test_passwords_in_the_variables_become_secrets(cluster: Cluster) -> None:
     configs = {
         "a": {"command": "dump", "env": "A=1,DB_PASS=hunter2"},

@@ -374,3 +374,13 @@ def test_passwords_become_secrets_and_a_renamed_job_is_still_recognized(cli, con
     cli(*add_commands(output)[-1])
     assert secrets() == {"PGPASSWORD": ["db-a", "db-c"], "PGPASSWORD_AGENT1": ["second"]}
     assert "hunter2" not in output + str(jobs(cli))
+
+
+def test_a_password_that_a_shell_assigns_becomes_a_secret(cli, containers):  # noqa: F811
+    containers({"db": labels(a=DUMP | {"command": "sh -c 'DB_PASS=hunter2 dump'"})})
+    output = cli("import", "ofelia", "--yes").output
+    assert field(cli, "command") == {"db-a": """sh -c 'DB_PASS="$DB_PASS_1" dump'"""}
+    assert list(field(cli, "secrets")["db-a"]) == ["DB_PASS_1"]
+    cli("rename", "db-a", "second")
+    output += cli("import", "ofelia", "--yes").output
+    assert ("db-a: already imported as second" in output, "hunter2" in output + str(jobs(cli))) == (True, False)
