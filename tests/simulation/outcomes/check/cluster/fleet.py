@@ -35,8 +35,15 @@ class Fleet:
 
     def offline(self, machine: str) -> list[Span]:
         """Return when the cluster certainly knew that a machine was away."""
-        known = (Span(self.decided(one.start) + DETECTION, one.end) for one in self.away(machine))
+        known = (Span(self._detected(one.start), one.end) for one in self.away(machine))
         return [one for one in known if one.start < one.end]
+
+    def _detected(self, at: float) -> float:
+        """Return by when the cluster has noticed a silence. That takes a leader who works without a break."""
+        at = self.decided(at)
+        while breaks := [span.end for span in self.leaderless if at < span.start < at + DETECTION]:
+            at = self.decided(max(breaks))
+        return at + DETECTION
 
     def unreachable(self, machine: str) -> list[Span]:
         """Return when a machine was possibly unable to get an order or to report a result."""
