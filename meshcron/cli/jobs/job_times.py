@@ -75,7 +75,7 @@ def exact_times(screen: Screen, given: Job, timezone: str) -> Job:
 def moved_days(stored: Job, changes: Job) -> Job:
     """The limits that keep a job's first and last day if the changes give it another zone. A time of day stays."""
     old = zone_of(stored["schedule"], stored["timezone"])
-    new = zone_of(changes.get("schedule") or stored["schedule"], changes.get("timezone", stored["timezone"]))
+    new = zone_of(changes.get("schedule") or stored["schedule"], (stored | changes)["timezone"] or "")
     moved: Job = {}
     for key in LIMITS if old != new else ():
         if key not in changes and (instant_us := times.read(stored.get(key))):
