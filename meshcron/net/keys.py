@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from meshcron.errors import StartRefused, WrongConfiguration
-from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.files import SAVE_AS_UTF_8, may_exist, saved_text
 
 PREFIX = "mk1-"
 """The prefix of a key's text form. A future format gets another prefix, so that old agents reject it clearly."""
@@ -169,7 +169,7 @@ def _configured_key(key_file: Path | None, data_dir: Path, environment: Mapping[
     if key_file is not None:
         return FoundKey(read_key(key_file), str(key_file))
     for file in (SYSTEM_FILE, data_dir / FILE_NAME):
-        if file.exists():
+        if may_exist(file):
             return FoundKey(read_key(file), str(file))
     return None
 

@@ -45,7 +45,8 @@ def record_volume(data_dir: Path, node_id: str) -> None:
 def missing_volume(data_dir: Path) -> Diagnostic:
     """Name the mount point that a data directory waits for, and the remedy, if there is one."""
     try:
-        has_identity = (data_dir / NODE_FILE).exists()  # this also triggers an automount
+        (data_dir / NODE_FILE).stat()  # this also triggers an automount
+        has_identity = True
     except OSError as error:
         has_identity = isinstance(error, PermissionError)
     known = _records().get(str(data_dir.absolute()))
