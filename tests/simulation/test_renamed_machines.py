@@ -7,6 +7,8 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import HOST_TAG
+from meshcron.formats.protocol import OLDEST
+from tests.simulation.builds import release
 from tests.simulation.host import Host
 from tests.simulation.scenes import at_end, led, put, standing
 from tests.simulation.standalone_scenes import Site, every, is_gapless
@@ -98,6 +100,26 @@ def test_machines_that_swap_their_names_keep_their_names_in_the_cluster_and_thei
     assert not site.ticks(uid, second)
     views = {view.node_id: view.facts[HOST_TAG] for view in standing(site.voter).member_views()}
     assert {host: views[host.node_id] for host in site.workers} == names
+
+
+def test_a_machine_that_is_recovered_under_a_new_name_keeps_its_jobs():
+    site = named_site(0)
+    uid = put(site.world, "pinned", tags={HOST_TAG: site.voter.name})
+    site.voter.recovers = True
+    boot_as(site, {site.voter: "nas"})
+    assert site.job(uid).job.tags == {HOST_TAG: "nas"}
+    assert site.ticks(uid, site.voter)
+
+
+def test_jobs_keep_the_old_name_while_an_agent_of_the_last_release_is_a_member():
+    site = Site()
+    site.worker.build = release(OLDEST)
+    old = site.voter.name
+    boot_as(site, {host: host.name for host in site.world.hosts})
+    uid = put(site.world, "pinned", "@manually", tags={HOST_TAG: old})
+    boot_as(site, {site.voter: "nas"})
+    assert "nas" in {member.name for member in led(site.world).agent.state.members.values()}
+    assert site.job(uid).job.tags == {HOST_TAG: old}
 
 
 def test_a_new_machine_with_the_former_name_of_another_gets_none_of_its_jobs():
