@@ -33,6 +33,7 @@ def debian():
 
     def build(root):
         options = ["--quiet", "--mode=root", "--arch=i386", "--variant=apt", "--skip=check/qemu"]
+        options.append("--aptopt=Acquire::Check-Valid-Until false")  # a mirror of testing expires after a week
         subprocess.run(["unshare", "-m", "mmdebstrap", *options, f"--include={PACKAGES}", SUITE, root], check=True)
         for name in "var/lib/dbus/machine-id", "etc/hostname":
             (root / name).unlink(missing_ok=True)

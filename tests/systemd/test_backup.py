@@ -70,7 +70,9 @@ def test_restore_recreates_a_destroyed_cluster_from_its_backup(machines):
     assert "secret" in new.run(f"MESHCRON_TOKEN={token} meshcron ls")
     history = new.json("meshcron history --json -n 1000")
     assert [one for one in records if one not in history] == []
-    assert new.run("meshcron output secret").endswith("".join(f"{number}\n" for number in range(2300, 3001)))
+    output = new.attempt("meshcron output secret")  # a backup has only the end of an output
+    assert output.stdout.endswith("".join(f"{number}\n" for number in range(2300, 3001)))
+    assert (output.returncode, "bytes not kept" in output.stdout + output.stderr) == (1, True)
     new.run("meshcron run secret --wait && meshcron notify test ops")
     more_starts(3)
     assert set(starts().values()) == {1}, json.dumps(starts())
