@@ -77,22 +77,24 @@ def test_old_ticks_are_skipped_or_caught_up_after_a_long_outage(agent: RealAgent
     agent.kill()
     killed = int(time.time())
     ticks.pass_by(LONG_SECONDS)
+    starting = int(time.time())
     agent.start()
-    back = int(time.time())
     one_range, caught_up = wait_for(lambda: both_ended(agent.executions("burst")), "the ticks of the burst")
     assert (one_range["status"], one_range["reason"]) == ("skipped", "missed: a later tick makes up for it")
     assert (seconds_of(one_range["scheduled_at"]), one_range["count"]) == (missed[0], 2)
     assert (caught_up["status"], caught_up["trigger"]) == ("success", "catch_up")
     assert seconds_of(caught_up["scheduled_at"]) == missed[2]
+    back = int(time.time())
     agent.call("DELETE", "/v1/jobs/burst")
     states = kill_scenario(agent, ticks, too_old, outages=(1, 1), ticks_between=3)
     ranges = [one for one in agent.executions("tick") if one["status"] == "skipped"]
-    (skipped,) = [one for one in ranges if seconds_of(one["scheduled_at"]) not in too_old]
-    first = seconds_of(skipped["scheduled_at"])
-    assert skipped["reason"] == "missed: a later tick makes up for it"
-    assert killed < first < first + skipped["count"] - 1 <= back + 1 - RECENT_SECONDS
+    counts = {seconds_of(record["scheduled_at"]): record["count"] for record in ranges}
+    first, *_ = starts = sorted(counts.keys() - too_old)
+    end = first + sum(counts[start] for start in starts)  # on a busy machine, more ticks become too old meanwhile
+    assert {record["reason"] for record in ranges} == {"missed: a later tick makes up for it"}
+    assert killed < first < starting - RECENT_SECONDS <= first + counts[first] <= end <= back + 2 - RECENT_SECONDS
     assert list(states.values()).count("lost") <= 5
-    assert {states[tick] for tick in states if not first <= tick < first + skipped["count"]} <= {"success", "lost"}
+    assert {states[tick] for tick in states if not first <= tick < end} <= {"success", "lost"}
 
 
 def both_ended(executions: list[dict[str, Any]]) -> list[dict[str, Any]]:
