@@ -125,6 +125,14 @@ def test_ticks_are_shown_in_the_zone_of_the_schedule(cli: Any, here: str) -> Non
     assert " 01:30:00Z (in " in cli("explain", "30 2 * 12 *", "--tz", "Europe/Berlin", "--utc", env=env).stdout
 
 
+@pytest.mark.parametrize(
+    ("schedule", "words"), [("@manually", "After dump, sync"), ("0 3 * * *", "At 03:00, and after dump, sync")]
+)
+def test_explain_names_the_parents_of_a_job(cli: Any, agent: Any, schedule: str, words: str) -> None:
+    agent.jobs["a"] = make_job("a", schedule=schedule, parent_jobs=["dump", "sync"])
+    assert cli("explain", "a").stdout.startswith(f"{words} (time zone")
+
+
 def test_explain_uses_the_default_zone_for_new_jobs(cli: Any) -> None:
     """Like `add`, `explain` applies the configured `job_timezone` to a schedule."""
     env = NO_AGENT | {"MESHCRON_JOB_TIMEZONE": "Asia/Tokyo"}
