@@ -15,9 +15,7 @@ from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, Failure
 from meshcron.cli.base.options import naming_outdated_agent, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster.cluster import jobs_losing, warn_of_lost_machine, why_not_ready
-from meshcron.cli.files import crontabs
-from meshcron.cli.files.import_jobs import give_back_lines, uncomment_lines
-from meshcron.cli.machine import bundle, layout, leaving, service, unit
+from meshcron.cli.machine import bundle, layout, leaving, returned_lines, service, unit
 from meshcron.cli.machine.boot import control
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import REMOVED
@@ -52,7 +50,7 @@ def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
             left = _withdraw(client, steps) if client else False
         if installed:
             _remove_service(steps)
-        _uncomment_crontabs(steps)
+        returned_lines.uncomment(steps)
         if purge:
             _purge(steps, data)
         else:
@@ -87,11 +85,10 @@ def _withdraw(client: Client, screen: Screen) -> bool:
         return True
     name = client.get(url_path(""))["agent"]["name"]
     last = leaving.is_last(client, name)
-    if found := crontabs.taken_over(name):
-        try:
-            give_back_lines(client, screen, found, dry_run=False, yes=True)
-        except Failure as failure:
-            raise Failure(f"cannot restore the crontabs: {failure}. {leaving.FORCE}", failure.exit_code) from None
+    try:
+        returned_lines.give_back(client, screen)
+    except Failure as failure:
+        raise Failure(f"cannot restore the crontabs: {failure}. {leaving.FORCE}", failure.exit_code) from None
     if not last:
         losing = jobs_losing(client, name)
         leaving.leave(client, name)
@@ -121,16 +118,6 @@ def _remove_service(screen: Screen) -> None:
 def _remove_extra(screen: Screen, file: Path) -> None:
     with layout.optional("a file was not removed", screen.warning):
         layout.remove(file)
-
-
-def _uncomment_crontabs(screen: Screen) -> None:
-    """Restore the lines that could not be given back through the agent. It is stopped, so nothing runs twice."""
-    for crontab in crontabs.taken_over("", zone="UTC"):
-        uncomment_lines(crontab)
-        screen.warning(
-            f"cron runs the lines of {crontab.place} again, but their jobs are still enabled in meshcron. "
-            "Disable them if you install it again, or they run twice"
-        )
 
 
 def _keep(screen: Screen, data: Path, *, left: bool) -> None:

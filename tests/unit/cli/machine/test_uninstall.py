@@ -34,7 +34,7 @@ def test_uninstall_names_the_jobs_that_depend_on_this_machine(monkeypatch, capsy
         "/v1/jobs": [make_job("scrub", tags={"meshcron.host": "nas"}), make_job("tidy", tags={})],
     }
     monkeypatch.setattr(uninstall, "why_not_ready", lambda _: "")
-    monkeypatch.setattr(uninstall.crontabs, "taken_over", lambda _: [])
+    monkeypatch.setattr(uninstall.returned_lines.crontabs, "taken_over", lambda _: [])
     monkeypatch.setattr(uninstall.leaving, "leave", lambda *_: responses.clear())
     client = SimpleNamespace(get=lambda path, **_: responses[path])
     assert uninstall._withdraw(client, Screen(as_json=False, utc=True, now_us=0))
