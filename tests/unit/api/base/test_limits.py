@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.api.jobs.pauses import NO_JOBS
-
 TIME = "2020-01-01T03:00:00Z"
 TOKEN = {"name": "ci", "role": "operator"}
 
@@ -79,7 +77,18 @@ def test_other_requests_succeed_without_a_warning(send, line, body):
     assert "warnings" not in response.json
 
 
-def test_an_empty_list_of_jobs_means_the_whole_cluster_and_gets_a_warning(send):
-    for line, is_paused in ("POST pause", True), ("POST unpause", False):
-        result = send(line, {"jobs": []}).json
-        assert (result["paused"], result["warnings"]) == (is_paused, [NO_JOBS])
+@pytest.mark.parametrize("verb", ["pause", "unpause"])
+@pytest.mark.parametrize(
+    ("prefix", "body", "field"),
+    [
+        ("", {"jobs": []}, "jobs"),
+        ("", {"jobs": ""}, "jobs"),
+        ("", {"jobs": [], "tag": ""}, "jobs"),
+        ("", {"jobs": None, "tag": ""}, "tag"),
+        ("local/", {"jobs": []}, "jobs"),
+    ],
+)
+def test_an_empty_selection_is_refused_and_nothing_is_written(send, cluster, verb, prefix, body, field):
+    response = send(f"POST {prefix}{verb}", body)
+    assert (response.status, cluster.commands) == (400, [])
+    assert response.error["field"] == field

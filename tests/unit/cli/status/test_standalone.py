@@ -221,7 +221,7 @@ def test_pause_and_resume_with_the_local_option_use_only_the_local_api(cli: Any,
     assert cli("resume", "--local").stdout == (
         'Resumed "backup" on this machine, but its next run is skipped: paused by anna\n'
     )
-    assert [one.body for one in agent.requests] == [{"jobs": ["backup"], "for": 7200.0}, {"jobs": []}]
+    assert [one.body for one in agent.requests] == [{"jobs": ["backup"], "for": 7200.0}, None]
     assert [cli("pause", "--local", *more).exit_code for more in ((), ("--agent", "nas"))] == [3, 2]
 
 
