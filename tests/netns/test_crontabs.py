@@ -141,7 +141,7 @@ def test_imported_crontab_lines_keep_their_machine_user_time_zone_and_schedule(m
 
 
 def test_the_crontab_import_reports_why_cron_ignores_a_file(machines: list[Machine]) -> None:
-    """cron ignores a file that has the wrong owner, the wrong mode or an unknown user. `import crontab --take-over`
+    """cron ignores a file that has the wrong owner, the wrong mode or an unknown user. `import crontab`
     prints the reason for each such file."""
     machine = machines[0]
     machine.write("etc/cron.d/open", "@yearly root true 1\n", 0o664)
@@ -151,8 +151,10 @@ def test_the_crontab_import_reports_why_cron_ignores_a_file(machines: list[Machi
     os.chown(machine.root / "etc/linked", 4001, 4001)
     machine.agent.start()
     wait_for(lambda: machine.agent.client("GET", "/v1/leader").status == 200, "a leader", FORM_SECONDS)
-    imported = machine.import_crontab("--system", "--take-over").stdout
+    imported = machine.import_crontab("--system").stdout
     reasons = [line.partition("because ")[2] for line in imported.splitlines() if "because" in line]
     assert reasons == ["its owner is not root", "its mode is 664 and not 644", "the machine has no user 'carol'"]
     # Taking over a symlink in /etc/cron.d edits its target.
+    os.chown(machine.root / "etc/linked", 0, 0)
+    machine.import_crontab("/etc/cron.d/link", "--take-over")
     assert (machine.root / "etc/linked").read_text() == "# taken over by meshcron: @yearly root true 4\n"
