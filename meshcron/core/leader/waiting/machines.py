@@ -76,7 +76,8 @@ class Machines:
     def choose_or_watch(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
         """Return an online machine for a waiting execution, or None if there is none.
 
-        If any machine will do, one that is offline, is drained or has failed the check gives way to another.
+        If any machine will do, one gives way to another if it is offline or drained, has failed the check, or no
+        longer matches.
         """
         if searched := self.watch_searched(state, run):
             return self.containers.holder(state.job.container, searched)
@@ -88,13 +89,16 @@ class Machines:
             for candidate in sorted(untried, key=lambda candidate: avoids(state.job, candidate)):
                 if run.trigger == "manual" or not self._intents.quiet.of_machine(candidate, wall_us):
                     return candidate
-        if (own := self._online.get(run.node_id)) or not may_move(state, run):
+        own = self._online.get(run.node_id)
+        if own and (matches(state.job.tags, own) or not is_unbound(state, run) or state.job.reboots):
             return own
+        if not own and not may_move(state, run):
+            return None
         self.watching.add(run.key)
         return min(
             self._matching(state),
             key=lambda candidate: (candidate.node_id in closed, avoids(state.job, candidate)),
-            default=None,
+            default=own,
         )
 
     def watch_searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
