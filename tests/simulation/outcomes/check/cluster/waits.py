@@ -164,6 +164,7 @@ class Waits:
         spans = [span for one in (machine, *job.needs) for span in fleet.unreachable(one)]
         spans += pauses * (task.kind != "manual" or duty.kind != "start")
         spans += padded(fleet.outages(machine, "unready"), MINUTE) * job.has("only_if")
+        spans += _minutes_after_checks(task, machine) * bool(task.count)
         if job.has("container"):
             spans += padded(fleet.outages(machine, "without the container"), MINUTE)
         if job.has("container"):  # a fault can hide the container until the next inquiry
@@ -254,3 +255,12 @@ class Waits:
                 if one.touches(Span(at, at)):
                     at = min(max(at, one.end), max(at, one.start + DETECTION) + WAKING + RECOVERY)
         return [*firm, Span(-inf, at)]
+
+
+def _minutes_after_checks(task: Task, machine: str) -> list[Span]:
+    """A run with a choice checks each machine in turn, and repeats a failed check a minute after the last of them."""
+    first: dict[str, float] = {}
+    for check in task.job.checks:
+        if check.run in task.runs and check.result == "failed":
+            first.setdefault(check.machine, check.at)
+    return [Span(at, at + MINUTE) for at in first.values() if at > first.get(machine, inf)]
