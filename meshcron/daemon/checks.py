@@ -13,7 +13,7 @@ from meshcron import systemd
 from meshcron.config import Config
 from meshcron.daemon import etcd_wiring
 from meshcron.errors import DamagedStore
-from meshcron.files import ADOPT_FILE
+from meshcron.files import ADOPT_FILE, exists
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import ClusterKey
@@ -71,7 +71,7 @@ async def open_database(config: Config, store: Store, key: ClusterKey | None) ->
     data_dir = Path(config.data_dir)
     interfaces = None if config.no_mdns else config.mdns_interface
     marker.refuse_retired(data_dir)
-    adopt = config.adopt_data_dir or (data_dir / ADOPT_FILE).exists()
+    adopt = config.adopt_data_dir or exists(data_dir / ADOPT_FILE)
     try:
         loaded = store.open(lambda: marker.create_identity(data_dir), adopt=adopt)
     except DamagedStore as damage:

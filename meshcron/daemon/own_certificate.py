@@ -20,7 +20,7 @@ import structlog
 from meshcron.daemon.api_tls import load_certificate
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.errors import Diagnostic, StartRefused
-from meshcron.files import CA_FILE, CA_KEY_FILE, TLS_FILE
+from meshcron.files import CA_FILE, CA_KEY_FILE, TLS_FILE, exists
 from meshcron.net.interfaces import local_addresses
 from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate
 from meshcron.runtime.credentials import write_private
@@ -115,14 +115,14 @@ class OwnCertificate:
             names_ca = key_hash[:16] in read_certificate(self._data_dir / TLS_FILE).der
         except OSError, ValueError:
             return False
-        return names_ca and (self._data_dir / CA_KEY_FILE).exists()
+        return names_ca and exists(self._data_dir / CA_KEY_FILE)
 
     def _issue(self, address: str) -> None:
         """Write a new certificate, with the keys of the previous one. Raises OSError, ImportError and StartRefused."""
         from meshcron.runtime import x509  # noqa: PLC0415 - slow to import
 
         ca_file, file = self._data_dir / CA_KEY_FILE, self._data_dir / TLS_FILE
-        if not ca_file.exists():
+        if not exists(ca_file):
             file.unlink(missing_ok=True)
             write_private(ca_file, x509.new_key())
         ca_key = ca_file.read_text(errors="replace")

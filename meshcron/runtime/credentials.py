@@ -18,7 +18,7 @@ import structlog
 
 from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.files import EXPOSED, LOCAL_FILE, NODE_FILE, exposure_remedy, rename_durably, write_new
+from meshcron.files import EXPOSED, LOCAL_FILE, NODE_FILE, exists, exposure_remedy, rename_durably, write_new
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
 from meshcron.store.files.directory import Identity
 lazy from meshcron.service.admin.tokens import INITIAL_ID
@@ -40,7 +40,7 @@ def admin_token(data_dir: Path, wall_us: int) -> Token:
 
 
 def _token(file: Path, id_: str, name: str, node_id: str, wall_us: int) -> Token:
-    secret = file.read_text(encoding="ascii").strip() if file.exists() else ""
+    secret = file.read_text(encoding="ascii").strip() if exists(file) else ""
     if not secret:
         secret = secrets.token_urlsafe(TOKEN_BYTES)
         write_private(file, secret + "\n")
@@ -83,7 +83,7 @@ def has_had_a_key(data_dir: Path) -> bool:
     but leaves a `node.json.old-*` file, which counts too. `node.json` alone proves nothing, because the first start may
     have crashed before it had a key.
     """
-    return (data_dir / LOCAL_FILE).exists() or any(data_dir.glob(f"{NODE_FILE}.old-*"))
+    return exists(data_dir / LOCAL_FILE) or any(data_dir.glob(f"{NODE_FILE}.old-*"))
 
 
 def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
@@ -98,7 +98,7 @@ def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
         _make_private(found, data_dir)
     if remedy := exposure_remedy(data_dir):
         log.warning(EXPOSED, remedy=remedy)
-    if file.exists():
+    if exists(file):
         if not _holds(file, found.key):
             log.warning(
                 "found two different cluster keys: using the one that was given; delete the wrong one",

@@ -12,7 +12,7 @@ import structlog
 
 from meshcron.core.agent import Agent
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE
+from meshcron.files import LOCAL_FILE, exists
 from meshcron.runtime.credentials import ADMIN_FILE
 from meshcron.runtime.shutdown import Shutdown
 from meshcron.runtime.status import AgentStatus
@@ -82,7 +82,7 @@ class Readiness:
         This happens when a new agent creates the token and then joins an existing cluster.
         """
         file = self._data_dir / ADMIN_FILE
-        if file.exists() and self._agent.is_replica and not self._is_known(file):
+        if exists(file) and self._agent.is_replica and not self._is_known(file):
             file.unlink()
 
     def _is_known(self, file: Path) -> bool:

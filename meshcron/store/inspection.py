@@ -13,6 +13,7 @@ from pathlib import Path
 
 from meshcron.domain.reasons import shortlist
 from meshcron.errors import StartRefused
+from meshcron.files import exists
 from meshcron.formats.rows import BallotRow
 from meshcron.store.database import DATABASE, SUMS, VERSION, WAL
 from meshcron.store.errors import damaged
@@ -32,7 +33,7 @@ def inspect(data_dir: Path, recorded: HardState) -> WalScan:
     Raises DamagedStore, and StartRefused if the database has another version.
     """
     database, wal = data_dir / DATABASE, data_dir / WAL
-    if not database.exists():
+    if not exists(database):
         raise damaged(database, "missing, although the agent has started before")
     found = scan(wal)
     if found.damage:

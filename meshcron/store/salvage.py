@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.errors import DamagedStore, StartRefused
-from meshcron.files import PRIVATE_DIRECTORY_MODE, sync_directory
+from meshcron.files import PRIVATE_DIRECTORY_MODE, exists, sync_directory
 from meshcron.formats.rows import BallotRow, LogRow
 from meshcron.store.database import DATABASE, PAGE_BYTES, SHM, SUMS, WAL, create_empty, settle, translated
 from meshcron.store.files.hard_state import HardState, HardStateFile
@@ -211,7 +211,7 @@ def _copy(data_dir: Path, work: Path) -> _Source:
     Bad pages are zeroed, so that SQLite reports an error for them.
     """
     database, wal = data_dir / DATABASE, data_dir / WAL
-    if not database.exists():
+    if not exists(database):
         raise StartRefused(
             f"{database} is missing, so there is nothing to salvage. Restore a backup; or start with an empty data "
             "directory, as a new agent."
@@ -293,7 +293,7 @@ def _base(source: sqlite3.Connection, log: list[LogRow]) -> LogBase:
 def _peek(data_dir: Path, work: Path) -> int:
     """Return the index of the newest log entry in the WAL, including frames after the damage, or 0 if it is
     unreadable."""
-    if not (data_dir / WAL).exists():
+    if not exists(data_dir / WAL):
         return 0
     copy = work / "peek"
     shutil.copyfile(data_dir / DATABASE, copy)
@@ -310,7 +310,7 @@ def _exchange(data_dir: Path, work: Path, label: str) -> tuple[str, ...]:
 
     The old WAL is removed first, because SQLite would otherwise apply it to the new database.
     """
-    names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if (data_dir / name).exists()]
+    names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if exists(data_dir / name)]
     quarantined = tuple(f"{name}.damaged-{label}" for name in names)
     for name, kept in zip(names, quarantined, strict=True):
         (data_dir / kept).hardlink_to(data_dir / name)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from meshcron.files import PRIVATE_FILE_MODE
+from meshcron.files import PRIVATE_FILE_MODE, exists
 from meshcron.formats.rows import BallotRow, Loaded
 from meshcron.store.database import DATABASE, WAL, Database, translated
 from meshcron.store.errors import damaged
@@ -46,7 +46,7 @@ class Reserve:
 
         Raises OSError, except for a full disk.
         """
-        self.held = self._path.exists() and self._path.stat().st_size == RESERVE_BYTES
+        self.held = exists(self._path) and self._path.stat().st_size == RESERVE_BYTES
         if not self.held and self._room():
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, PRIVATE_FILE_MODE)
             try:
@@ -144,11 +144,11 @@ class Store:
         a voter forget its vote, and vote twice in one term.
         """
         path = self.directory.path
-        begun = self.directory.has_started() or (path / HARD_STATE).exists() or (path / DATABASE).exists()
+        begun = self.directory.has_started() or exists(path / HARD_STATE) or exists(path / DATABASE)
         if not begun:
             self.hard_state.create()
         self.hard_state.open()
-        if self.hard_state.state.start == 0 and not (path / DATABASE).exists():
+        if self.hard_state.state.start == 0 and not exists(path / DATABASE):
             self.database.create()
 
     def _load(self, found: WalScan) -> Loaded:

@@ -83,3 +83,11 @@ def test_a_temporary_file_left_by_a_crash_does_not_prevent_a_write(tmp_path: Pat
     files.replace_whole(tmp_path / "file", b"whole")
     assert (tmp_path / "file").read_bytes() == b"whole"
     assert (tmp_path / "file").stat().st_mode & 0o777 == 0o600
+
+
+def test_the_store_and_the_recovery_never_take_an_error_for_a_missing_file():
+    """They use `files.exists`, because they create or replace what is missing."""
+    package = Path(files.__file__).parent
+    sources = [*package.glob("store/**/*.py"), *package.glob("runtime/recovery/*.py")]
+    assert len(sources) > 20
+    assert [source.name for source in sources if ".exists()" in source.read_text()] == []

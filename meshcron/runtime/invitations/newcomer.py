@@ -14,7 +14,7 @@ from meshcron.config import Config
 from meshcron.core.members.places import hosts_of
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
-from meshcron.files import is_inside
+from meshcron.files import exists, is_inside
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import REMOVED, Redeem, Refused, Welcome
 from meshcron.formats.protocol import PROTOCOL
@@ -76,7 +76,7 @@ def _open(store: Store, config: Config, environment: Mapping[str, str]) -> _Mach
     quarantine.finish(data_dir, quiet=True)  # an interrupted call may have begun one
     store.directory.lock()
     store.directory.check_file_system()
-    database = store.open(new_identity) if (data_dir / DATABASE).exists() else None
+    database = store.open(new_identity) if exists(data_dir / DATABASE) else None
     identity = store.directory.identity(new_identity)
     cluster = database.meta.get("cluster", database.mark.cluster) if database else ""
     return _Machine(identity, database, cluster, _own_key(config, environment))
@@ -170,7 +170,7 @@ def _refuse_clone(node_id: str, key: ClusterKey, code: InvitationCode, welcomes:
 
 def _own_key(config: Config, environment: Mapping[str, str]) -> FoundKey | None:
     """Return the cluster key that the agent would use, if any. A missing `key_file` is not an error here."""
-    if config.key_file is not None and not config.key_file.exists() and not environment.get(VARIABLE, "").strip():
+    if config.key_file is not None and not exists(config.key_file) and not environment.get(VARIABLE, "").strip():
         return None
     return find_key(config.key_file, config.data_dir, environment)
 
@@ -218,7 +218,7 @@ def _refuse_fixed(file: Path, found: FoundKey | None) -> None:
 
 
 def _refuse_other_owner(data_dir: Path) -> None:
-    if data_dir.exists() and (owner := data_dir.stat().st_uid) != os.geteuid():
+    if exists(data_dir) and (owner := data_dir.stat().st_uid) != os.geteuid():
         raise StartRefused(f"{data_dir} belongs to the user with id {owner}; run this command as that user")
 
 

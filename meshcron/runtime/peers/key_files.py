@@ -11,7 +11,7 @@ import structlog
 
 from meshcron.domain.rotation import KeyReport
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_DIRECTORY_MODE, replace_whole, sync_directory
+from meshcron.files import PRIVATE_DIRECTORY_MODE, exists, replace_whole, sync_directory
 from meshcron.net.keys import FILE_NAME, OLD_KEYS, ROTATED_FILE, VARIABLE, ClusterKey, FoundKey, old_key_file, read_key
 from meshcron.runtime.credentials import random_id, write_private
 
@@ -91,7 +91,7 @@ class KeyFiles:
         held = _key_in(file)
         if held == new:
             return ""  # several agents share the file
-        if held is None or not old_key_file(self._data_dir, held).exists():
+        if held is None or not exists(old_key_file(self._data_dir, held)):
             return "it was changed after the agent started"
         try:
             _replace_text(file.resolve(), new.text + "\n")

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshcron.errors import InvalidRequest
+from meshcron.files import exists
 
 
 class FormerUsers:
@@ -29,7 +30,7 @@ class FormerUsers:
 
     def check(self, own: str) -> None:
         """Raise InvalidRequest if the agent's own user is one of them."""
-        if (file := self._file(own)).exists():
+        if exists(file := self._file(own)):
             why = f"the agent now runs as {own!r}, so a job from that user's token could read the cluster key"
             remedy = f"clear run_as_user of a job that you trust; to trust them all: rm {shlex.quote(str(file))}"
             raise InvalidRequest("run_as_user", why, remedy)

@@ -17,6 +17,7 @@ from typing import get_args
 from meshcron.core.agent import Agent
 from meshcron.domain.rollbacks import Choice
 from meshcron.errors import StartRefused
+from meshcron.files import exists
 from meshcron.runtime.credentials import write_private
 from meshcron.runtime.recovery.marker import RECOVERED_FILE
 from meshcron.runtime.tasks import next_check
@@ -62,11 +63,11 @@ async def watch(data_dir: Path, agent: Agent, on_choice: Callable[[Choice], None
     waiting, newer = data_dir / WAITING_FILE, None
     while True:
         with suppress(OSError):
-            if not is_offered(data_dir) or (agent.keeper.newer_replica != newer and waiting.exists()):
+            if not is_offered(data_dir) or (agent.keeper.newer_replica != newer and exists(waiting)):
                 write_private(waiting, agent.keeper.newer_replica)
                 newer = agent.keeper.newer_replica
             for choice in CHOICES:
-                if _file_of(data_dir, choice).exists():
+                if exists(_file_of(data_dir, choice)):
                     on_choice(choice)
         await asyncio.sleep(POLL_SECONDS)
 
@@ -80,7 +81,7 @@ def choose(data_dir: Path, choice: Choice) -> str:
     """Pass the choice to the agent, and wait for the effect if it runs. Returns a report; raises StartRefused."""
     chosen = _file_of(data_dir, choice)
     try:
-        offer = next((file for file in _files(data_dir) if file.exists()), None)
+        offer = next((file for file in _files(data_dir) if exists(file)), None)
         if offer is None:
             raise StartRefused(f"nothing was changed: {data_dir} has no data that a rolled-back voter has lost")
         if choice == "recover" and (newer := offer.read_text(encoding="utf-8")):
@@ -93,7 +94,7 @@ def choose(data_dir: Path, choice: Choice) -> str:
         if not is_running:
             return f"start the agent with {HOW_TO_START}; then {DONE[choice]}"
         until = time.monotonic() + DONE_SECONDS
-        while chosen.exists() or (data_dir / RECOVERED_FILE).exists():
+        while exists(chosen) or exists(data_dir / RECOVERED_FILE):
             if time.monotonic() > until:
                 raise StartRefused(f"the agent has not finished within {DONE_SECONDS:g} s; {see_log()}")
             time.sleep(POLL_SECONDS)

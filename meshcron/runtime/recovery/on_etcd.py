@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from meshcron.config import Config
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
-from meshcron.files import NODE_FILE
+from meshcron.files import NODE_FILE, exists
 from meshcron.formats.etcd_values import Claim, Head
 from meshcron.formats.ledger_messages import generation_number, restored_generation
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
@@ -67,7 +67,7 @@ class EtcdRecovery:
         """Check and prepare the recovery, and return a report for the operator. Raises StartRefused."""
         quarantine.finish(self._data_dir, quiet=True)
         head = self._read_head()
-        if not (self._data_dir / NODE_FILE).exists():
+        if not exists(self._data_dir / NODE_FILE):
             self._require_data_in(head)  # before a mistyped directory is created
         try:
             self._store.directory.lock()

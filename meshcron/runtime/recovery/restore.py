@@ -22,7 +22,7 @@ from meshcron.config import Config
 from meshcron.domain.backups import RestorePlan
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
-from meshcron.files import NODE_FILE, PRIVATE_DIRECTORY_MODE, is_inside, sync_directory, write_new
+from meshcron.files import NODE_FILE, PRIVATE_DIRECTORY_MODE, exists, is_inside, sync_directory, write_new
 from meshcron.formats import backup
 from meshcron.formats.etcd_values import Claim
 from meshcron.formats.ledger_messages import restored_generation
@@ -85,7 +85,7 @@ class Restore:
         restored_rows.refuse_newer(self._manifest)
         self._contents = restored_rows.contents_of(chunks)
         self._restored_key = self._key_on_etcd() if self._config.ledger else self._key_in_data_dir()
-        if self._data_dir.exists():
+        if exists(self._data_dir):
             self._lock()
         self._look_for_old_cluster()
         if self._config.ledger:
@@ -100,7 +100,7 @@ class Restore:
             counts=dict(self._contents.counts),
             removed=tuple(sorted(member.name for member in self._contents.members if member.name not in kept)),
             kept=tuple(sorted(kept)),
-            replaces_data=(self._data_dir / DATABASE).exists(),
+            replaces_data=exists(self._data_dir / DATABASE),
             etcd=str(self._config.ledger or ""),
             leaves_etcd=self._contents.meta.get("ledger") == "etcd" and not self._as_new_cluster,
             new_key_file=str(self._new_key_file or ""),
@@ -239,11 +239,7 @@ class Restore:
         except StartRefused as error:
             raise StartRefused(f"nothing was changed: {error}; or choose another --data-dir") from None
         self._directory.check_file_system()
-        if (
-            self._as_new_cluster
-            and (self._data_dir / DATABASE).exists()
-            and not (self._data_dir / RESTORING_FILE).exists()
-        ):
+        if self._as_new_cluster and exists(self._data_dir / DATABASE) and not exists(self._data_dir / RESTORING_FILE):
             why = f"{self._data_dir} has the data of a cluster, and a drill never replaces data"
             raise StartRefused(f"nothing was changed: {why}; choose an empty --data-dir, or another machine")
 
@@ -294,7 +290,7 @@ class Restore:
         data_dir = self._data_dir
         write_new(data_dir / RESTORING_FILE, b"")
         sync_directory(data_dir)
-        if (data_dir / NODE_FILE).exists():
+        if exists(data_dir / NODE_FILE):
             self._directory.rename(new_identity())
         else:
             self._directory.identity(new_identity)
