@@ -9,9 +9,10 @@ import pytest
 
 from meshcron.cli.base.client import Client
 from meshcron.cli.base.failures import NO_AGENT, Failure
+from meshcron.cli.files import crontabs
 from meshcron.cli.files.crontabs import Crontab, on_this_machine
 from meshcron.cli.files.import_dkron import _from_dkron
-from meshcron.cli.files.import_jobs import TAKEN_OVER, _take_over
+from meshcron.cli.files.import_jobs import TAKEN_OVER, _restore, _take_over
 from meshcron.formats.api_constants import OVER
 from tests.unit.cli.conftest import Reply
 
@@ -37,6 +38,27 @@ def test_a_takeover_says_if_the_machine_has_not_received_a_job(tmp_path, capsys)
     responses = [Mock(value={}), Mock(value={"warnings": ["one is offline, and has not received job2 yet"]})]
     assert _take_over(Mock(call=Mock(side_effect=responses)), saved(tmp_path / "tab"), PLAN) == 2
     assert "warning: job2: one is offline, and has not received job2 yet\n" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("second", "waited"), [(55.9, []), (56.5, [6.5]), (0, [3]), (2.5, [0.5]), (3.5, []), (30, [])])
+@pytest.mark.parametrize("is_given_back", [False, True])
+def test_no_line_changes_hands_while_cron_starts_a_minute(tmp_path, monkeypatch, second, waited, is_given_back):
+    """A take-over at second 1 lost that minute's run, and a give-back doubled it."""
+    file, client, sleeps = tmp_path / "tab", Mock(call=Mock(return_value=Mock(value={}))), []
+    client.get.return_value = {"disabled": False}
+    crontab = saved(file)
+
+    def sleep(seconds):
+        assert (file.read_text(), client.mock_calls) == (crontab.text, [])
+        sleeps.append(seconds)
+
+    monkeypatch.setattr(crontabs, "CRON_D", str(tmp_path))
+    monkeypatch.setattr(crontabs, "time", Mock(time=lambda: 600 + second, sleep=sleep))
+    if is_given_back:
+        _restore(client, crontab, "@daily c\n", ["job1"])
+    else:
+        _take_over(client, crontab, PLAN)
+    assert (sleeps, file.read_text() != crontab.text) == (waited, True)
 
 
 def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path: Path) -> None:
