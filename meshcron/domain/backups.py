@@ -53,6 +53,8 @@ class RestorePlan(Struct, frozen=True, kw_only=True):
     """The machines that will no longer be members."""
     kept: tuple[str, ...]
     """The workers that stay members."""
+    is_succession: bool
+    """Whether the cluster had only one machine, whose jobs move to this one."""
     replaces_data: bool
     etcd: str = ""
     """The etcd and prefix that the cluster is restored to; "" = the embedded log."""

@@ -123,6 +123,11 @@ def _show(screen: Screen, plan: RestorePlan, settings: Config, *, as_new_cluster
         show(f"  - Remove the old machines: {', '.join(plan.removed)}. None responded. They must be off.")
         if plan.kept:
             show(f"  - Keep the workers: {', '.join(plan.kept)}.")
+    if others := ", ".join(name for name in plan.removed if name != settings.name):
+        if plan.is_succession:
+            show(f"  - Move the jobs of {others} to this machine.")
+        else:
+            show(f'  - Run no job of {others} until a machine has that name, or you use "meshcron members reassign".')
     if plan.new_key_file:
         show(f"  - Save the cluster key in {plan.new_key_file}.")
     if plan.etcd:

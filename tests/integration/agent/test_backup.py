@@ -146,6 +146,27 @@ def test_restore_brings_back_all_data_and_repeats_no_run(agent, tmp_path, start,
     assert new.call("GET", "/v1/export") == before[0]
 
 
+def test_the_jobs_of_the_only_machine_run_after_a_restore_under_another_name(agent, tmp_path):
+    """`add` pins a job to the only machine, and its replacement often has another host name."""
+    file, starts = tmp_path / "backup", tmp_path / "starts"
+    for name, options in ("pinned", ()), ("alone", ("--standalone",)):
+        command = f'echo "{name} $MESHCRON_AGENT" >>{starts}'
+        cli("add", name, "@every 1s", *options, "--data-dir", agent.directory, "--", command)
+    cli("backup", file, "--data-dir", agent.directory)
+    agent.kill()
+
+    printed = restore(file, tmp_path / "new", "--key-file", agent.directory / "cluster.key", "--yes")
+    assert "Move the jobs of one to this machine." in printed
+    successor = RealAgent(tmp_path / "new", "--name", "nas")
+    successor.start()
+    try:
+        expected = {"pinned nas", "alone nas"}
+        wait_for(lambda: starts.exists() and expected <= set(starts.read_text().splitlines()), "runs on the successor")
+        assert [job["tags"] for job in successor.call("GET", "/v1/jobs")] == [{"meshcron.host": "nas"}] * 2
+    finally:
+        successor.stop()
+
+
 def test_a_restore_drill_does_not_disturb_the_running_cluster(agent, tmp_path, start, hook):
     """While the original cluster runs, a normal restore is refused. A copy restored with `--as-new-cluster` starts no
     scheduled run and sends no notification until it is resumed."""
