@@ -12,7 +12,7 @@ from tests.systemd import layers
 from tests.systemd.machines import Machine
 
 SUITE = "forky"
-PACKAGES = "systemd,systemd-sysv,dbus,python3,python3.15-venv,ca-certificates,sudo,iproute2,procps,curl,tzdata"
+PACKAGES = "systemd,systemd-sysv,dbus,python3,python3.15-venv,ca-certificates,sudo,iproute2,procps,curl,tzdata,mount"
 
 IN_OVERLAY = """
     mount -t overlay overlay -o "lowerdir=$1,upperdir=$2,workdir=$3/work,volatile" "$3/mnt"
