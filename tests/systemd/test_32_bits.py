@@ -27,12 +27,12 @@ from meshcron.store.shapes import CATALOG
 database = sqlite3.connect("file:/var/lib/meshcron/database?mode=ro", uri=True)
 database.execute("BEGIN")
 rows = {table: database.execute(f"SELECT * FROM {table}").fetchall() for table in CATALOG}
-meta = {key: value for key, value in rows["meta"] if not key.startswith("heard ")}
+meta = {key: value for key, value in rows["meta"] if not key.startswith(("heard ", "continuity"))}
 rows["meta"] = (meta | {"digest": meta["digest"].split()[:2]}).items()
 print(json.dumps({table: list(map(repr, rows[table])) for table in CATALOG}))
 """
 """Prints the rows that each replica computes from the log. It leaves out what is local: the descriptions that the agent
-has heard from others, and the name of the build after the checksum."""
+has heard from others, when it had a leader, and the name of the build after the checksum."""
 
 UNIT_TESTS = "tests/unit/core/schedule tests/unit/domain/test_moments.py tests/unit/formats tests/unit/store"
 
