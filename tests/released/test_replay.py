@@ -41,6 +41,19 @@ def unfinished(replica):
     return Counter((uid, "" if uid in joined else run_id, *rest) for uid, run_id, *rest in runs)
 
 
+def held_back(replica, recorded):
+    """The runs of children that the release had due, while today's rules keep the results of their parents, and wait
+    for a parent's newer run."""
+    state = replica.state
+
+    def awaits_a_parent(uid):
+        parents = map(state.named, state.jobs[uid].job.parent_jobs)
+        return uid in state.joins and state.joins[uid].runs and any(any(state.unfinished(job)) for job in parents)
+
+    missing = unfinished(recorded) - unfinished(replica)
+    return Counter({run: count for run, count in missing.items() if run[1:3] == ("", "") and awaits_a_parent(run[0])})
+
+
 class Cuts:
     """The checks of one log. A cut or an end is the number of entries before it."""
 
@@ -64,7 +77,7 @@ class Cuts:
                 replayed, recorded = Replica(replica.disk).lead(), Replica(self.disks[end]).lead()
                 assert definitions(replayed) == definitions(recorded), where
                 assert started(replayed) == started(recorded), where
-                assert unfinished(replayed) == unfinished(recorded), where
+                assert unfinished(replayed) + held_back(replayed, recorded) == unfinished(recorded), where
         return replica
 
 
