@@ -62,6 +62,7 @@ class Site:
         self.due = {}
         """The names of the machines that must run each one-shot job. None stands for any one PC."""
         self._seen_offline = set()
+        self._last_leader, self._declared_failed = None, frozenset()
 
     def add_pc(self):
         kind = self.random.choice(KINDS[:3]) if self._kind == "mixed" else self._kind
@@ -109,10 +110,17 @@ class Site:
     # Time
 
     def run_for(self, seconds):
-        """Let time pass. The leader must never list a machine without power as online again."""
+        """Let time pass. The leader must never list a machine without power as online again.
+
+        A PC that begins to lead on etcd also lists the machines that it has not heard yet. Its successor inherits only
+        those that were declared failed.
+        """
         for _ in range(int(seconds * 4)):
             self.world.run_for(0.25)
             if leader := self.world.leader():
+                if leader is not self._last_leader:
+                    self._seen_offline.intersection_update(self._declared_failed)
+                self._last_leader, self._declared_failed = leader, leader.agent.shared.ring.failed
                 dark = {one.node_id for one in leader.agent.roster()} - self._powered_ids()
                 offline = self._listed_offline(leader) if dark else set()
                 revived = self._seen_offline & (dark - offline)
