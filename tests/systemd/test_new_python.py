@@ -45,7 +45,7 @@ def test_install_script_repairs_an_installation_after_python_was_replaced(machin
     machine.run("pgrep -x meshcron && /opt/meshcron/bin/python -m pip install apprise")
     machine.run(REPLACE)
     check_refusal(machine, "is now Python 3.11", "sudo scripts/install")
-    machine.run("/src/scripts/install && meshcron run kept --wait", timeout=600)
+    machine.run("PATH=/usr/bin:$PATH /src/scripts/install && meshcron run kept --wait", timeout=600)
     machine.run("/opt/meshcron/bin/python -c 'import apprise'")
 
     machine.run("rm /usr/bin/python3.15")
