@@ -154,12 +154,10 @@ class Problems:
     def _is_overdue(self, unit, since):
         """Whether two ticks and the grace period have passed, without a pause in between."""
         pauses, grace = self.work.interruptions(unit), self._grace(unit)
-        succeeded = max((one.end for one in self.work.on(unit, "success")), default=self.work.created)
-        first_due = self._second_time_after(succeeded) + grace + OVERDUE_DELAY_S  # if no pause restarts the count
         for resumed in {since, *(end for _, end in pauses if end > since)}:
             paused = min((begin for begin, end in pauses if end > resumed), default=inf)
             due = self._second_time_after(resumed) + grace + OVERDUE_DELAY_S
-            if self._decided_at(due, catch_up=(first_due, grace)) <= min(self.now, paused):
+            if self._decided_at(due, catch_up=grace) <= min(self.now, paused):
                 return True
         return False
 

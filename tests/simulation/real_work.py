@@ -80,14 +80,14 @@ class Machines(Struct):
     pauses: list = field(default_factory=list)
     """The [machine, begin, end] of each pause of a machine."""
 
-    def decided_at(self, due, *, catch_up=(inf, 0)):
+    def decided_at(self, due, *, catch_up=0):
         """Return the time by which a leader has acted on a deadline.
 
-        `catch_up` is the earliest that the deadline can be, and the seconds that a leader may add if it is new then.
+        `catch_up` is the number of seconds that a new leader may give a run that catches up.
         """
         for begin, end in self.terms:
             ready = begin + NEW_LEADER_S
-            at = max(due, ready + (catch_up[1] if ready > catch_up[0] - SLACK_S else 0)) + SLACK_S
+            at = max(due, ready + catch_up) + SLACK_S
             if at < end:
                 return at
         return inf
