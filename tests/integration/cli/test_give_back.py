@@ -167,6 +167,7 @@ def test_system_take_over_skips_crontabs_that_belong_to_a_package(
     monkeypatch.setenv("DPKG_ADMINDIR", str(database))
     monkeypatch.setattr(crontabs, "CRON_D", str(cron_d))
     monkeypatch.setattr(crontabs, "SYSTEM", f"{cron_d}/*")
+    monkeypatch.setattr(crontabs, "PRINT", crontabs.PRINT.replace("%U", "root"))  # cron ignores other owners
     texts = {name: f"30 7 * * * root start-{name}\n" for name in ("anacron", "ours")}
     for name, text in texts.items():
         (cron_d / name).write_text(text)

@@ -109,7 +109,7 @@ def test_all_ways_to_save_a_job_give_the_same_warnings(laptop, browser, tmp_path
 
 
 def test_the_save_and_run_button_of_the_job_form_also_shows_the_warnings_about_the_job(laptop, browser):
-    page = submit(browser, laptop, {"name": "now", "schedule": "@manually", "command": r"date +\%F"}, do="run")
+    page = submit(browser, laptop, {"name": "now", "schedule": "@manually", "command": r"date +\%T"}, do="run")
     assert "is a crontab escape" in page
 
 
