@@ -36,11 +36,18 @@ def _too_late(work, unit, times, now):
             continue
         due = _caught_up_by(work, earliest)
         last = due + work.deadline - 1
-        is_done = now <= last or any(due - CLOCK_S <= one.start and one.known <= last for one in done)
+        is_in_time = now <= last and not _is_blacked_out(work, unit, earliest, now, last)
+        is_done = is_in_time or any(due - CLOCK_S <= one.start and one.known <= last for one in done)
         if not is_done and not (was_done and _is_merely_long(work, unit, earliest, now)):
             over = max(over, max(latest, due) + work.deadline + SLACK_S, _order_returned_at(work, earliest))
         was_done = is_done
     return over
+
+
+def _is_blacked_out(work, unit, tick, now, last):
+    """Whether a tick has not started, and a blackout lasts beyond its deadline. It is reported as missed at once."""
+    has_started = any(one.scheduled >= tick for one in work.commands(unit))
+    return not has_started and any(tick < begin <= now and last < end for begin, end in work.blackouts)
 
 
 def _caught_up_by(work, tick):

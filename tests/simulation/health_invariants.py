@@ -151,6 +151,9 @@ class Verdicts:
         what = f"40: {job.name} is healthy at {now}"
         # The operator may have stopped a catch-up.
         is_held = status.status == "waiting" and overlaps((*work.interruptions(""), *work.blackouts), now - 1, now)
+        if status.status == "waiting" and job.concurrency == "queue" and 0 < work.max_age < inf:
+            # Such a job is judged by its age alone, even while a run waits for the previous one.
+            is_held |= any(one.known > now > one.start + work.period for one in work.commands(""))
         is_blacked_out = status.status == "unrunnable" and ALWAYS in job.blackout
         assert is_held or is_blacked_out or not status.is_warning, f"{what}, but its status is {status.status}"
         happened["must be green" if since == -inf else "must be green again"] += 1
