@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.leader.placement.intents import IntentBuilder
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import entries
 from tests.simulation.scenes import led, put
@@ -194,3 +194,17 @@ def test_the_leader_proposes_each_catch_up_of_a_job_without_overlap_once(monkeyp
     site.run(45)
     assert len(set(proposed)) > 10
     assert proposed == site.ticks(uid)[: len(proposed)] == sorted(set(proposed))
+
+
+def test_a_late_run_from_before_a_step_back_does_not_wait_for_the_future_ticks_of_a_standalone_job() -> None:
+    home = Home({}, NEEDS | {"start_deadline_us": HOUR_US})
+    home.nas.crash()
+    home.until(50)
+    for host in home.world.hosts:
+        host.turn_clock(-(DAY_US + HOUR_US // 2))
+    home.run(60)
+    home.names[put(home.world, "hourly", "@hourly", tags={"at": "2"}, standalone=True)] = "hourly"
+    home.run(5)
+    home.nas.start()
+    home.run(20)
+    assert "upload" in [home.names[start.uid] for start in home.starts]

@@ -274,12 +274,13 @@ class CatchUpOrder:
         """Whether the machine of a queued run may be catching up on an earlier tick of a standalone job, or may have
         run this one for a deleted job of the same name."""
         state, ready_us = self._state, self._places[run.subject_id].ready_us
+        before_wall_us = min(run.scheduled_wall_us, now_us + state.clock.offset_us)  # the clock may have stepped back
         for holder in state.holders.on(member):
             is_namesake = holder.uid != run.uid and holder.job_name == state.job_name(run.uid)
             if is_namesake and holder.reported_wall_us < run.scheduled_wall_us:
                 return True
             if holder.stage == "active" and (job := state.jobs.get(holder.uid)):
-                tick_us = _unreported_tick_us(holder, job, run.scheduled_wall_us)
+                tick_us = _unreported_tick_us(holder, job, before_wall_us)
                 deadline_us = tick_us - state.clock.offset_us + job.job.start_deadline_us
                 turn_us = ready_us + run.scheduled_wall_us - tick_us
                 if tick_us and now_us < min(deadline_us, turn_us):
