@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from meshcron.cli.base import times
@@ -53,6 +54,11 @@ def check_clocks(report: Diagnosis) -> Iterator[Finding]:
         yield Finding("clocks", "not_checked", f"no heartbeat from {listed(silent)}")
 
 
+def _version_order(version: str) -> list[int]:
+    """The sort key of a version. As text, 0.10.0 would come before 0.9.0."""
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", version.partition("+")[0])]
+
+
 def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding]:
     """`installed`: the version of this command, if the agent is on the same machine."""
     names = {report.version: [report.name]}
@@ -62,7 +68,7 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
     if installed not in {None, report.version}:
         message = f"meshcron {installed} is installed, but the agent still runs {report.version}"
         yield Finding("versions", "warning", message, "restart the agent")
-    versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
+    versions = "; ".join(f"{version} on {listed(names[version])}" for version in sorted(names, key=_version_order))
     protocols = {machine.protocol for machine in report.machines if machine.version}
     refused = [machine.name for machine in report.machines if machine.refused]
     yield from (Finding("versions", "problem", *refused_warning(name)) for name in refused)

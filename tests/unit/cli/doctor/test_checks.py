@@ -233,6 +233,12 @@ def test_doctor_warns_if_machines_run_different_versions():
     assert results(cluster.check_versions(ALONE, "3")) == [("warning", expected)]
 
 
+def test_doctor_lists_the_oldest_version_first():
+    report = replace(with_peer(version="0.9.0.post7+g1a2b3c4", protocol=PROTOCOL + 1), version="0.10.0")
+    expected = "the machines run different versions: 0.9.0.post7+g1a2b3c4 on two; 0.10.0 on one"
+    assert results(cluster.check_versions(report, None)) == [("warning", expected)]
+
+
 @pytest.mark.parametrize(("protocol", "status"), [(PROTOCOL, "ok"), (PROTOCOL + 1, "warning")])
 def test_doctor_warns_of_unavailable_features_only_if_protocol_versions_differ(protocol, status):
     """Machines with different release numbers may still support the same protocol, and then all features work."""
