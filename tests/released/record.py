@@ -5,26 +5,31 @@ unshare --net .venv/bin/python -m tests.released.record DIRECTORY
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock, patch
 
 from meshcron import systemd
+from meshcron.cli.machine import layout, returned_lines
 from meshcron.cli.machine.boot import control, supervisor
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.model import Instant
+from meshcron.files import CA_FILE
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import PROTOCOL
@@ -35,7 +40,7 @@ from meshcron.runtime.processes.container.inside import Inside
 from meshcron.runtime.processes.host import boot
 from meshcron.runtime.processes.host.table import ProcessStat
 from meshcron.runtime.processes.sender import submit
-from meshcron.runtime.recovery import marker, newer_jobs, quarantine
+from meshcron.runtime.recovery import choice, marker, newer_jobs, quarantine
 from meshcron.runtime.reminders import watch
 from meshcron.runtime.reminders.schedule import ReminderSchedule
 from meshcron.store.files import directory
@@ -45,16 +50,19 @@ from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_f
 from tests.released.releases import LAST_RELEASE
 from tests.released.sample import (
     BOOT_ID,
+    CRONTAB,
     DETACHED,
     FLAGS,
     LOW_DISK,
     MONDAY,
+    RETURNED_CRONTAB,
     SECRET,
     SLEPT_SECONDS,
     SUBMISSION,
     SUSPECT,
     THURSDAY,
     TUESDAY,
+    USER,
     VOLUME,
     WEDNESDAY,
     effects,
@@ -64,10 +72,12 @@ from tests.released.sample import (
     write_logs,
 )
 from tests.released.scenes import SCENES
+from tests.released.scenes_takeovers import local_rows
 from tests.released.upgraded import claim
 from tests.released.versions import write_schema
 from tests.simulation.combinations import log_at_protocol, whole_log
 from tests.simulation.health_seeds import run_health_seed
+from tests.unit.api.api_client import Client
 from tests.unit.web.conftest import Browser
 
 SEEDS = (0, 1, 3, 4, 5, 6, 8, 10, 12)
@@ -106,7 +116,7 @@ JOBS: dict[str, dict[str, Any]] = {
         "skip": ["holidays"],
         "start_deadline": "3s",
     },
-    "held": ON_TWO | {"schedule": "@yearly"},
+    "held": ON_TWO | {"schedule": "@yearly", "jitter": "1h"},
     "twice": ON_ONE | {"schedule": "0 6 1 1 *; 30 18 1 7 *", "timezone": "UTC"},
     "unneeded": ON_ONE | {"only_if": "false", "otherwise": "skip"},
     "dump": ON_ONE | {"container": "shop/db", "pipe_to": "gzip >/backup/db.gz", "start_deadline": "8760h"},
@@ -164,6 +174,8 @@ def record(target: Path, work: Path) -> None:
     _write_small_files(sample)
     _write_neglected_files(sample / "neglected")
     _write_fault_files(sample / "faulty", State.load(load(shutil.copytree(sample / "data", work / "copy"))))
+    _write_takeover_files(sample / "takeover")
+    _write_returned_crontabs(sample / "root")
     with tarfile.open(target / f"data-{RELEASE}.tar.xz", "w:xz") as archive:
         for file in sorted(sample.iterdir()):
             archive.add(file, file.name)
@@ -199,7 +211,7 @@ def _live(
     def statuses(name: str) -> list[str]:
         return [execution["status"] for execution in one.executions(name)]
 
-    one.start(**build)
+    one.start("--run-as", USER, **build)
     wait_for(lambda: one.client("GET", "/ready").status == 200, "the voter")
     two.start(**build)
     three.start(**build)
@@ -213,6 +225,9 @@ def _live(
     finished = _finish_ephemeral_job(one)
     _wait_for_containers(one)
     _outlive_a_failure(one)
+    user_token = _add_job_of_user(one)
+    _import_crontab(one)
+    _leave_a_daemon(one)
     wait_for(lambda: "success" in statuses("local"), "a standalone run")
     two.kill()
     wait_for(lambda: one.call("GET", "/v1/notify")[0]["waiting"], "the notification about the silent worker", 60)
@@ -228,12 +243,13 @@ def _live(
     one.call("POST", "/v1/jobs/archive/run-as-of", {"time": TUESDAY, "env": {"TARGET": "nas"}, "agents": ["one"]})
     wait_for(lambda: statuses("archive") == ["success", "running", "waiting"], "a backfill that waits for the lock")
 
-    cookie = _remember_device(one)
+    cookie, sessions = _remember_device(one), _end_one_of_two_sessions(one)
     executions = {name: one.executions(name) for name in JOBS}  # first, so that the backup has them all
     write_private(backup.with_suffix(".passphrase"), PASSPHRASE + "\n")
     args = ("--data-dir", one.directory, "--passphrase-file", backup.with_suffix(".passphrase"))
-    done = meshcron("backup", backup, *args, **build)
-    assert done.returncode == 0, done
+    for file in (four.directory.with_name("earlier-backup.bin"), backup):
+        done = meshcron("backup", file, *args, **build)
+        assert done.returncode == 0, done
     responses = {name: one.call("GET", f"/v1/{name}") for name in RESPONSES}
     for receiver in responses["notify"]:
         del receiver["waiting"], receiver["last"]  # they change after a restart
@@ -243,6 +259,9 @@ def _live(
         "cookie": cookie,
         "finished": finished,
         "certificate": served_certificate(),
+        "ca": (one.directory / CA_FILE).read_text(),
+        "sessions": sessions,
+        "user_token": user_token,
     }
     one.kill()
     responses["unreported"] = _next_runs(two, 3)
@@ -291,6 +310,29 @@ def _outlive_a_failure(one: RealAgent) -> None:
     for _ in range(110):
         one.call("POST", "/v1/jobs/pruned/run?wait=20")
     wait_for(lambda: len(one.executions("pruned")) == 101, "the pruning")
+
+
+def _add_job_of_user(one: RealAgent) -> str:
+    """USER gets a token, and adds the job `owned` with it. Returns the token."""
+    token: str = one.call("POST", "/v1/tokens", {"name": "personal", "user": USER})["token"]
+    job = {"name": "owned", "schedule": "@manually", "command": "id -un", "cwd": "/"}
+    response = Client(one.client.port, token)("POST", "/v1/jobs", job | ON_ONE)
+    assert response.status == 201, response.json
+    return token
+
+
+def _import_crontab(one: RealAgent) -> None:
+    """The job gets another name and schedule, so that only its mark identifies its line."""
+    [line] = (line for line in one.call("POST", "/v1/import", CRONTAB)["lines"] if line.get("job"))
+    one.call("POST", f"/v1/jobs/{line['job']['name']}/rename", {"new_name": "imported"})
+    one.call("PATCH", "/v1/jobs/imported", {"schedule": "@yearly", "standalone": False})
+
+
+def _leave_a_daemon(one: RealAgent) -> None:
+    """A run leaves a process that holds its output open for as long as the agent lives."""
+    assert one.process is not None
+    one.add("daemon", f"echo started; tail --pid={one.process.pid} -f /dev/null &", **ON_ONE)
+    one.call("POST", "/v1/jobs/daemon/run?wait=20")
 
 
 def _go_back(one: RealAgent, four: RealAgent, build: dict[str, str]) -> None:
@@ -366,11 +408,24 @@ def _configure(one: RealAgent) -> None:
         one.add(name, history={"days": 3650, "runs": 100}, **fields)
 
 
-def _remember_device(one: RealAgent) -> str:
-    """Sign in with the admin token. Returns the cookie."""
+def _signed_in(one: RealAgent, **fields: str) -> Browser:
+    """A browser that has signed in with the admin token."""
     browser, token = Browser(one.client.port), (one.directory / "admin.token").read_text().strip()
-    assert browser.send("/ui/login", token=token, remember="on").status == 303
-    return browser.cookie
+    assert browser.send("/ui/login", token=token, **fields).status == 303
+    return browser
+
+
+def _remember_device(one: RealAgent) -> str:
+    """Returns the cookie."""
+    return _signed_in(one, remember="on").cookie
+
+
+def _end_one_of_two_sessions(one: RealAgent) -> dict[str, str]:
+    """Returns the cookies that both had before the sign-out."""
+    leaving = _signed_in(one)
+    cookies = {"open": _signed_in(one).cookie, "ended": leaving.cookie}
+    assert leaving.send("/ui/logout", "/ui/jobs").status == 303
+    return cookies
 
 
 def _renewal(log: list[Entry]) -> Entry:
@@ -455,6 +510,30 @@ def _write_fault_files(data_dir: Path, state: State) -> None:
     quarantine.make_room(rolled_back, "the only voter was rolled back")
 
 
+def _write_takeover_files(data_dir: Path) -> None:
+    """Let the product write the files of an adoption, and of a replica that waits for a user's choice or has got it."""
+    data_dir.mkdir()
+    marker.begin_recovery(data_dir, marker.Recovery("adopted", ("former",), 1, index=100_042, adopted_index=42))
+    (data_dir / "local-rows.json").write_text(json.dumps(local_rows(), indent=1) + "\n")
+    for name, newer_replica in (("waiting", "two"), ("chosen", "")):
+        (data_dir / name).mkdir()
+        agent = Mock(keeps_newer_data=True, keeper=Mock(newer_replica=newer_replica))
+        with suppress(TimeoutError):
+            asyncio.run(asyncio.wait_for(choice.watch(data_dir / name, agent, Mock()), choice.POLL_SECONDS))
+    with patch.object(choice, "_is_running", return_value=False):
+        choice.choose(data_dir / "chosen", "recover")
+
+
+def _write_returned_crontabs(root: Path) -> None:
+    """Let the product record a crontab that went back to cron while the agent was stopped."""
+    crontabs = Mock(taken_over=Mock(return_value=[Mock(place=RETURNED_CRONTAB)]))
+    with (
+        patch.object(layout, "RETURNED_CRONTABS", root / layout.RETURNED_CRONTABS.relative_to("/")),
+        patch.multiple(returned_lines, crontabs=crontabs, uncomment_lines=Mock()),
+    ):
+        returned_lines.uncomment(Mock())
+
+
 def main() -> None:
     if len(sys.argv) != 2 or not Path(sys.argv[1]).is_dir():
         sys.exit(__doc__)
@@ -465,6 +544,8 @@ def main() -> None:
     if any("UP" in link["flags"] for link in links):
         sys.exit(f"this is not a new network namespace\n{__doc__}")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    os.unshare(os.CLONE_NEWUTS)
+    socket.sethostname("sample")  # an agent's certificate has the host name
     with tempfile.TemporaryDirectory() as work:
         record(target, Path(work))
 

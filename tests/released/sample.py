@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import lzma
+import socket
 import sqlite3
 import ssl
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -80,6 +81,23 @@ DETACHED = ProcessStat(201, "S", 200, 201, 5001)
 
 SUBMISSION = Submission(300, 6000)
 """The sender in the sample of a status file, since 0.9.0."""
+
+USER = "nobody"
+"""The Unix user who has a token and the job `owned`, since 0.10.0."""
+
+CRONTAB = {
+    "crontab": "PGUSER=app\nPGPASSWORD=efgh\n0 3 1 1 * TOKEN=abcd dump\n",
+    "user": "root",
+    "agent": "one",
+    "timezone": "UTC",
+}
+"""The request that has imported the job `imported`, since 0.10.0."""
+
+RETURNED_CRONTAB = "/etc/cron.d/backup"
+"""The crontab in the sample of `returned-crontabs`, since 0.10.0."""
+
+NO_CHECK_TIME = 0x200000
+"""The flag X509_V_FLAG_NO_CHECK_TIME of OpenSSL. The agent of a sample lives at the time of the recording."""
 
 
 Step = tuple[str, list[str]]
@@ -190,3 +208,11 @@ def on_pool() -> Iterator[None]:
 def served_certificate() -> str:
     """The certificate of the shared page, as PEM. Call this inside the agent's network namespace."""
     return ssl.get_server_certificate(("127.0.0.1", SHARE_PORT), timeout=10)
+
+
+def assert_page_is_trusted(ca: str) -> None:
+    """Assert that a client with only this CA accepts the shared page. Call this inside the agent's namespace."""
+    context = ssl.create_default_context(cadata=ca)
+    context.verify_flags |= NO_CHECK_TIME
+    with socket.create_connection(("127.0.0.1", SHARE_PORT), timeout=10) as connection:
+        context.wrap_socket(connection, server_hostname="127.0.0.1").close()

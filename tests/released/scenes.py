@@ -15,7 +15,9 @@ from tests.released.scenes_errors import (
     standalone_retry,
     suspended_job,
 )
+from tests.released.scenes_gaps import dropped_notices, excused_loss, leaving_holder, renamed_machine, skipped_server
 from tests.released.scenes_rounds import manual_failure, moved_loss, recovered_retry, scheduled_rounds
+from tests.released.scenes_takeovers import adoption, chosen_takeover, takeover
 from tests.released.scenes_times import edited_order, one_shots, past_run, skipped_rerun, two_parents, unstarted_loss
 from tests.released.scenes_years import kept_order, recovery_after_removal, repaired_receiver, repeated_loss
 from tests.simulation import rooms, wake_scenes
@@ -218,4 +220,6 @@ SCENES = (
     *(unstarted_loss, edited_order, scheduled_rounds, recovered_retry, moved_loss, manual_failure),
     *(kept_order, recovery_after_removal, repaired_receiver, repeated_loss),
     *(suspended_job, crashed_jobs, queued_manual_run, replaced_receiver, rolled_back_voter, standalone_retry),
+    *(excused_loss, skipped_server, dropped_notices, leaving_holder, renamed_machine),
+    *(takeover, chosen_takeover, adoption),
 )

@@ -24,7 +24,17 @@ from meshcron.runtime.processes.host.table import ProcessStat
 from meshcron.runtime.recovery import marker
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
-from tests.released.sample import FLAGS, SECRET_OUTPUT, decoded, load, logs_of, replay, sample_of, served_certificate
+from tests.released.sample import (
+    FLAGS,
+    SECRET_OUTPUT,
+    assert_page_is_trusted,
+    decoded,
+    load,
+    logs_of,
+    replay,
+    sample_of,
+    served_certificate,
+)
 from tests.released.upgraded import device_status, known_part, stopped_agents, upgraded
 from tests.released.versions import protocol_of, recorded_versions
 
@@ -155,7 +165,10 @@ def test_an_upgraded_worker_runs_alone_and_later_reports_to_its_voter(sample, tm
 
         assert [one["status"] for one in voter.executions("dump")] == ["waiting"]
         with ThreadPoolExecutor(1, initializer=enter, initargs=(voter.namespace,)) as in_namespace:
-            assert in_namespace.submit(served_certificate).result() == sample.responses["certificate"]
+            if "ca" in sample.responses:  # the agent replaces a certificate that lacks this machine's name
+                in_namespace.submit(assert_page_is_trusted, sample.responses["ca"]).result()
+            else:
+                assert in_namespace.submit(served_certificate).result() == sample.responses["certificate"]
         assert device_status(voter, sample) == 200
         assert_data_is_kept(voter, sample, "export", "audit", "calendars", "notify", "pause", "secrets", "tokens")
 
