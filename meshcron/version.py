@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 from pathlib import Path
 
-RELEASE = "0.9.0"
-"""The latest release. A build from a checkout has a longer version, such as 0.9.0.post421+g1a2b3c4."""
+RELEASE = "0.10.0"
+"""The latest release. A build from a checkout has a longer version, such as 0.10.0.post421+g1a2b3c4."""
 
 ROOT = Path(__file__).parent.parent
 VERSION_FILE = ROOT / "meshcron" / "VERSION"

@@ -1,113 +1,243 @@
-"""The rows that protocol 13 adds, as they are stored. The samples of its release will have them in whole logs."""
+"""The samples of version 0.10.0 contain what protocol 13 added, and the current build reads it."""
 
 from __future__ import annotations
 
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import datetime
+
 import msgspec
 import pytest
+from msgspec.structs import fields
 
-from meshcron.core.catalog.state.notice_queues import Head
-from meshcron.core.catalog.state.sign_outs import TokenSignOuts
+from meshcron.cli.machine import layout, returned_lines
+from meshcron.core.catalog.state import notice_queues, sign_outs
+from meshcron.core.catalog.state.state import State
+from meshcron.core.joining.removal import Removal
+from meshcron.core.lineage import Lineage
 from meshcron.core.members.newer_data import NewerDataRow
 from meshcron.core.members.successor import SuccessorRow
-from meshcron.domain.backups import LastBackup, last_backup
-from meshcron.domain.model import HOST_TAG, Job, Resource, Token
+from meshcron.daemon.own_certificate import OwnCertificate
+from meshcron.domain.backups import last_backup
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import HOST_TAG, Job
 from meshcron.domain.standalone import Holder
-from meshcron.formats.continuity import Beginning, Continuity, Gap, Rival, StoredContinuity
-from meshcron.formats.entries import SignOut, TakenOver
+from meshcron.errors import InvalidRequest, StartRefused
+from meshcron.files import CA_FILE, TLS_FILE
+from meshcron.formats import entries
+from meshcron.formats.api_constants import CRONTAB_LINE
+from meshcron.formats.continuity import Continuity, StoredContinuity
 from meshcron.formats.ledger_messages import Origin
+from meshcron.formats.messages import Definition
 from meshcron.formats.pending import Excused, Progress
 from meshcron.formats.pending_rows import row_of, value_of
-from meshcron.formats.rows import PendingRow, TokenRow
+from meshcron.runtime.certificates import ServedCertificates
+from meshcron.runtime.processes.directories import ExecutionDirectories
+from meshcron.runtime.processes.former_users import FormerUsers
+from meshcron.runtime.processes.kept_outputs import KeptOutputs
+from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN
+from meshcron.runtime.recovery import choice, marker
 from meshcron.service.crontab_lines import LineMark
-from meshcron.store.shapes import SHAPES
+from tests.netns.network import enter
+from tests.released.replay import recorded_logs
+from tests.released.sample import (
+    CRONTAB,
+    FLAGS,
+    RETURNED_CRONTAB,
+    USER,
+    assert_page_is_trusted,
+    decoded,
+    load,
+    logs_of,
+    meta_rows_of,
+    pending_rows,
+    sample_of,
+    served_certificate,
+    set_fields,
+    values_in,
+)
+from tests.released.upgraded import stopped_agents
 
-PENDING = {
-    '["progress|3-0-60",3,"progress","3-0-60",0,"",0,7,""]': (
-        (
-            '{"uid":3,"active_us":7,"last":null,"has_failed":false,"node_ids":[],"reported":"success","has_gap":true,'
-            '"reported_whole":"held"}'
-        ),
-        Progress(uid=3, run_id="3-0-60", active_us=7, reported="success", has_gap=True, reported_whole="held"),
-    ),
-    '["excused|3-0-60|ab",3,"excused","3-0-60",0,"",0,0,"ab"]': (
-        '{"uid":3,"run_id":"3-0-60","node_id":"ab","attempts":[1,2],"lost_id":"cd"}',
-        Excused(3, "3-0-60", "ab", (1, 2), "cd"),
-    ),
-}
-
-META = {
-    '[{"ab":7},5]': TokenSignOuts({"ab": 7}, until_wall_us=5),
-    '{"receiver":"ops","given_up":22,"dropped_us":9}': Head(receiver="ops", given_up=22, dropped_us=9),
-    '{"uid":3,"member":2,"node_id":"ab","name":"web","stage":"leaving","since_wall_us":5,"first_wall_us":8,'
-    '"has_stopped":true}': Holder(3, 2, "ab", "web", "leaving", 5, first_wall_us=8, has_stopped=True),
-}
-
-
-@pytest.mark.parametrize("columns", PENDING, ids=["progress", "excused"])
-def test_a_pending_row_is_read_and_written_as_it_is_stored(columns):
-    text, value = PENDING[columns]
-    row = PendingRow(*msgspec.json.decode(columns), text)
-    assert (value_of(row), row_of(value)) == (value, row)
+SAMPLE = sample_of("0.10.0", 13)
+LOGS = logs_of(SAMPLE)
 
 
-@pytest.mark.parametrize("text", META, ids=["sign-outs", "notification queue", "holder"])
-def test_a_meta_row_is_read_and_written_as_it_is_stored(text):
-    value = META[text]
-    assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+@pytest.fixture(scope="module")
+def unpacked(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("sample")
+    SAMPLE.unpack_data(directory)
+    return directory
 
 
-TAKEOVER = {
-    '{"voter_id":"ab","node_id":"cd","generation":1,"roster_index":7,"wall_us":5,"has_yielded":true}': SuccessorRow(
-        "ab", "cd", 1, 7, 5, has_yielded=True
-    ),
-    '{"node_id":"cd","generation":1,"voter":"web","until_wall_us":5,"step":"claimed","notified":["ops"],'
-    '"adopted_generation":2}': NewerDataRow(
-        node_id="cd",
-        generation=1,
-        voter="web",
-        until_wall_us=5,
-        step="claimed",
-        notified=("ops",),
-        adopted_generation=2,
-    ),
-    '{"node_id":"cd","generation":1,"roster_index":7,"is_takeover":true}': Origin("cd", 1, 7, is_takeover=True),
-    '{"node_id":"cd","generation":1,"roster_index":7,"adopted_index":9}': Origin("cd", 1, 7, adopted_index=9),
-    '{"type":"taken_over","cluster_us":5,"voter":"web","replica":"db"}': TakenOver(5, "web", "db"),
-}
+@pytest.fixture(scope="module")
+def voter_state(unpacked):
+    return State.load(load(unpacked / "data"))
 
 
-@pytest.mark.parametrize("text", TAKEOVER, ids=["successor", "newer data", "origin", "adoption", "entry"])
-def test_the_records_of_a_takeover_are_read_and_written_as_they_are_stored(text):
-    value = TAKEOVER[text]
-    assert (msgspec.json.decode(text, type=type(value)), msgspec.json.encode(value).decode()) == (value, text)
+@pytest.fixture(scope="module")
+def local_rows(unpacked):
+    return json.loads((unpacked / "takeover" / "local-rows.json").read_bytes())
 
 
-def test_a_sign_out_is_read_and_written_as_it_is_logged():
-    text, entry = '{"type":"sign_out","token_sha256":"ab","id":"cd","signed_in_wall_us":7}', SignOut("ab", "cd", 7)
-    assert (msgspec.json.decode(text, type=SignOut), msgspec.json.encode(entry).decode()) == (entry, text)
+def read_whole(texts, kind):
+    """Decode stored values, and assert that each is written again as it was stored."""
+    values = [msgspec.json.decode(text, type=kind) for text in texts]
+    assert [msgspec.json.encode(value).decode() for value in values] == texts
+    return values
 
 
-def test_the_continuity_record_is_read_and_written_as_it_is_stored():
-    text = '[[[[1,2,3]],[4,5,6],[[true,7,8,"10.0.0.9"]]],10,11]'
-    rival = Rival(is_unclear=True, found_wall_us=7, generation=8, host="10.0.0.9")
-    gap = Gap(from_cluster_us=1, until_cluster_us=2, offset_us=3)
-    beginning = Beginning(generation=4, cluster_us=5, data_cluster_us=6)
-    value = StoredContinuity(Continuity((gap,), beginning, (rival,)), led_cluster_us=10, offset_us=11)
-    assert (msgspec.json.decode(text, type=StoredContinuity), msgspec.json.encode(value).decode()) == (value, text)
+def state_after(log):
+    """Read the rows that the release has written for a log."""
+    *_, disk = recorded_logs("0.10.0")[log].disks()
+    return State.load(disk.load())
 
 
-def test_the_record_of_the_backups_is_read_and_written_as_it_is_stored():
-    stored = Resource("backup", "last", '{"taken_wall_us":9,"earlier_wall_us":[5,7]}')
-    assert (last_backup([stored]), LastBackup(9, (5, 7)).as_resource()) == (LastBackup(9, (5, 7)), stored)
+def names_set(values):
+    return {name for _, name in set_fields(values)}
 
 
-def test_the_mark_of_a_crontab_line_with_passwords_is_computed_as_it_is_stored():
+def all_names(kind):
+    return {field.name for field in fields(kind)}
+
+
+def test_the_new_entry_kinds_and_fields_are_in_the_logs():
+    logged = decoded(step for name in ("agents", "takeover", "adoption") for step in LOGS[name])
+    tokens = [entry.token for entry in logged if isinstance(entry, entries.TokenPut)]
+    assert {type(entry) for entry in logged} >= {entries.SignOut, entries.TakenOver}
+    assert (entries.Recovered, "adopted_index") in set_fields(logged)
+    assert [token.user for token in tokens if token.user] == [USER]
+
+
+@pytest.mark.parametrize(
+    ("log", "kind", "names"),
+    [("excused_loss", Excused, all_names(Excused)), ("skipped_server", Progress, {"has_gap", "reported_whole"})],
+)
+def test_the_new_fields_of_pending_rows_keep_their_encoding(log, kind, names):
+    rows = [row for row in pending_rows(LOGS[log]) if isinstance(value_of(row), kind)]
+    values = [value_of(row) for row in rows]
+    assert [row_of(value) for value in values] == rows
+    assert names_set(values) >= names
+
+
+@pytest.mark.parametrize(
+    ("log", "prefix", "kind", "names"),
+    [
+        ("agents", sign_outs.KEY, sign_outs.TokenSignOuts, {"listed"}),
+        ("dropped_notices", notice_queues.QUEUE, notice_queues.Head, {"given_up", "dropped_us"}),
+        ("leaving_holder", "holder ", Holder, {"first_wall_us", "has_stopped"}),
+        ("takeover", "origin", Origin, {"is_takeover"}),
+        ("adoption", "origin", Origin, {"adopted_index"}),
+    ],
+    ids=["sign-outs", "notification queue", "holder", "takeover", "adoption"],
+)
+def test_the_new_fields_of_meta_rows_keep_their_encoding(log, prefix, kind, names):
+    texts = [text for key, text in meta_rows_of(LOGS[log]) if key.startswith(prefix)]
+    assert names_set(read_whole(texts, kind)) >= names
+
+
+def test_a_worker_has_the_first_tick_of_a_standalone_job_with_jitter(unpacked, voter_state):
+    rows = [(row.key, row.value) for row in load(unpacked / "worker").standalone]
+    [held] = (given for given in values_in(rows, "job", Definition) if given.job.name == "held")
+    assert held.first_wall_us == voter_state.named("held").next_wall_us
+
+
+def test_the_rows_of_a_takeover_keep_their_encoding(local_rows):
+    newer = read_whole(local_rows["newer data"], NewerDataRow)
+    assert {row.step for row in newer} == {"kept", "claimed", "taking_over"}
+    assert names_set(newer) == all_names(NewerDataRow)
+    assert names_set(read_whole(local_rows["successor"], SuccessorRow)) == all_names(SuccessorRow)
+
+
+def test_the_continuity_record_keeps_its_encoding(local_rows, unpacked):
+    records = read_whole([*local_rows["continuity"], load(unpacked / "data").meta["continuity"]], StoredContinuity)
+    assert names_set(records) == all_names(StoredContinuity)
+    assert names_set([record.shared for record in records]) == all_names(Continuity)
+
+
+def test_the_marks_of_a_lineage_and_of_a_removal_are_read(local_rows):
+    meta = {key: texts[0] for key, texts in local_rows.items()}
+    assert (Lineage("other", meta).mark, Removal("node", meta).is_known) == ("12 node", True)
+
+
+def test_a_renamed_machine_has_its_job_and_its_pause():
+    state = state_after("renamed_machine")
+    assert (state.named("pinned").job.tags, list(state.paused_parts)) == ({HOST_TAG: "nas"}, [f"{HOST_TAG}=nas"])
+
+
+def test_the_user_of_a_token_is_read_from_the_database(voter_state):
+    [token] = (token for token in voter_state.token_map.values() if token.user)
+    assert (token.name, token.user, voter_state.named("owned").job.run_as_user) == ("personal", USER, USER)
+
+
+def test_the_record_of_the_backups_has_the_earlier_one():
+    resources = state_after("agents").resources.values()
+    record = last_backup(resources)
+    [earlier_wall_us] = record.earlier_wall_us
+    assert earlier_wall_us < record.taken_wall_us
+    assert record.as_resource().body in {resource.body for resource in resources}
+
+
+def test_a_crontab_line_with_passwords_still_gets_its_stored_mark(voter_state):
     env = {"PGUSER": "app", "PGPASSWORD": "efgh"}
-    job = Job(name="a", schedule="0 3 * * *", command="TOKEN=abcd dump", env=env, tags={HOST_TAG: "db1"})
-    assert str(LineMark.of(job)) == "69abf2b62f12.873eb1c7b643@db1"
+    line = Job(name="line", schedule="0 3 1 1 *", command="TOKEN=abcd dump", env=env, tags={HOST_TAG: "one"})
+    assert voter_state.named("imported").job.metadata[CRONTAB_LINE] == str(LineMark.of(line))
 
 
-def test_a_user_token_is_read_and_written_as_it_is_stored():
-    row = TokenRow(Token(id="ab", name="anna", role="local", sha256="cd", created_wall_us=5, user="anna"))
-    values = ("ab", "anna", "local", "cd user anna", 5, 0, "")
-    assert (SHAPES[TokenRow].rows([values]), SHAPES[TokenRow].values(row)) == ([row], values)
+def test_the_certificate_and_the_ca_of_release_0_10_0_stay_in_use(unpacked):
+    files = [unpacked / "data" / name for name in (CA_FILE, TLS_FILE)]
+    stored = [file.read_text() for file in files]
+    now_us = int(datetime.fromisoformat(SAMPLE.restart_at).timestamp()) * SECOND_US
+    OwnCertificate(unpacked / "data", ["127.0.0.1"], ServedCertificates(), lambda: now_us).load()
+    assert [file.read_text() for file in files] == stored
+
+
+def test_an_interrupted_adoption_keeps_its_index(unpacked):
+    assert marker.adopted_index(unpacked / "takeover") == 42
+
+
+def test_the_files_of_a_replica_that_keeps_newer_data_are_read(unpacked):
+    with pytest.raises(StartRefused, match="two has newer data"):
+        choice.choose(unpacked / "takeover" / "waiting", "recover")
+    assert choice.is_offered(unpacked / "takeover" / "chosen")
+
+
+def test_a_user_that_run_as_has_listed_is_remembered(unpacked):
+    with pytest.raises(InvalidRequest, match="could read the cluster key"):
+        FormerUsers(unpacked / "data" / "executions" / "run_as").check(USER)
+
+
+def test_the_output_that_a_daemon_could_write_to_is_watched_again(unpacked):
+    with closing(KeptOutputs(ExecutionDirectories(unpacked / "data" / "executions"), OUTPUT_BYTES_MIN)) as outputs:
+        outputs.start()
+        assert [outputs.read(execution_id, 0, 100)[0] for execution_id in outputs._inherited] == [b"started\n"]
+
+
+def test_the_crontabs_that_went_back_to_cron_are_read(unpacked, monkeypatch):
+    monkeypatch.setattr(layout, "RETURNED_CRONTABS", unpacked / "root" / layout.RETURNED_CRONTABS.relative_to("/"))
+    assert returned_lines._recorded_places() == [RETURNED_CRONTAB]
+
+
+@pytest.mark.named
+def test_the_ca_the_user_token_the_sign_out_and_the_imported_line_work_in_an_agent(tmp_path):
+    with stopped_agents(SAMPLE, tmp_path, "data") as [voter]:
+        (voter.directory / TLS_FILE).unlink()
+        voter.start(*FLAGS["data"], "--run-as", USER)
+        voter.wait_until_ready()
+        with ThreadPoolExecutor(1, initializer=enter, initargs=(voter.namespace,)) as in_namespace:
+            assert in_namespace.submit(served_certificate).result() != SAMPLE.responses["certificate"]
+            in_namespace.submit(assert_page_is_trusted, SAMPLE.responses["ca"]).result()
+
+        user, browser = voter.client, voter.client
+        user.token, browser.token = SAMPLE.responses["user_token"], None
+        voter.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
+        assert [job["name"] for job in user("GET", "/v1/jobs").json] == ["owned"]
+        assert user("POST", "/v1/jobs/owned/run?wait=20").status == 200
+        assert [execution["output"] for execution in voter.executions("owned")] == [f"{USER}\n"]
+
+        cookies = SAMPLE.responses["sessions"]
+        statuses = {name: browser("GET", "/ui/jobs", headers={"Cookie": cookies[name]}).status for name in cookies}
+        assert statuses == {"open": 200, "ended": 302}
+
+        line = voter.call("POST", "/v1/import?dry_run=true", CRONTAB)["lines"][-1]
+        assert (line["kind"], line["job"]["name"]) == ("same", "imported")
