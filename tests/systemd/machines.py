@@ -158,7 +158,7 @@ class Machines:
         for machine in self.all:
             self.script("freeze", machine.name, "0")
             print(f"---- journal of {machine.name}\n{machine.journal()[-8000:]}")  # pytest shows it after a failure
-        self.script("remove")
+        self.script("remove", timeout=None)  # on a slow disk, it takes minutes to delete the images of containers
 
     def script(self, *arguments, stdin="", timeout=180):
         environment = os.environ | {"MACHINES": str(self.directory)}
