@@ -15,7 +15,7 @@ from tests.fuzz.boundaries import boundary_seeds
 
 pytestmark = pytest.mark.named
 
-ATHERIS = "atheris==3.0.0"
+ATHERIS = "atheris>=3.1"
 ROOT = Path(__file__).parents[2]
 SECONDS = 60
 
