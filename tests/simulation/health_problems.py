@@ -201,14 +201,20 @@ class Problems:
         at = max((one.at for one in self.work.acknowledgments if one.saw_overdue), default=-inf)
         if at == -inf:
             return at, at
+        # A run that had ended was in the way only if its result had not arrived, which is uncertain until `known`.
+        in_doubt = [one.known for one in self.work.commands(unit) if one.end <= at < one.known]
+        return at, max([self._released_at(unit, at), *in_doubt])
+
+    def _released_at(self, unit, acknowledged):
+        """Return by when the run in the way has ended or, without one, a run has started."""
         commands = self.work.commands(unit)
-        if in_the_way := [one.known for one in commands if one.start <= at < one.known]:
-            return at, in_the_way[0] if unit else max(in_the_way)
-        later = next((one for one in commands if one.start > at), None)
+        if in_the_way := [one.known for one in commands if one.start <= acknowledged < one.end]:
+            return in_the_way[0] if unit else max(in_the_way)
+        later = next((one for one in commands if one.start > acknowledged), None)
         if later is None:
-            return at, inf
+            return inf
         is_connected = not overlaps(self.work.absences(later), later.start, later.start + SLACK_S)
-        return at, self._decided_at(later.start) if is_connected else later.known
+        return self._decided_at(later.start) if is_connected else later.known
 
 
 def standstill(work, now):
