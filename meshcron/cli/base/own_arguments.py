@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,6 +13,8 @@ ARGUMENTS_FIELDS = slice(45, 47)
 
 def hide(secret: str) -> None:
     """Overwrite a secret in what `ps` shows. Without Linux's /proc, nothing changes. `sys.argv` is a copy."""
+    if sys.platform != "linux":
+        return
     encoded = os.fsencode(secret)
     with suppress(OSError, ValueError), Path("/proc/self/mem").open("r+b", buffering=0) as memory:
         start, end = map(int, Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[ARGUMENTS_FIELDS])

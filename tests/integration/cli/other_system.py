@@ -24,7 +24,8 @@ NOT_ON_MACOS = {
 
 ALSO_NOT_ON_WINDOWS = {
     "os": "geteuid getuid getegid getgid getgroups setuid setsid fork killpg chown fchown fchmod statvfs sysconf uname "
-    "getloadavg mkfifo O_DIRECTORY O_NONBLOCK O_NOFOLLOW O_CLOEXEC WNOHANG",
+    "getloadavg mkfifo pread pwrite lockf ttyname getpgid getsid "
+    "O_NOCTTY O_DIRECTORY O_NONBLOCK O_NOFOLLOW O_CLOEXEC WNOHANG",
     "select": "poll",
     "signal": "pthread_sigmask alarm SIG_BLOCK SIGHUP SIGKILL SIGPIPE SIGCHLD SIGUSR1 SIGSTOP SIGCONT SIGALRM SIGQUIT",
     "socket": "AF_UNIX",
