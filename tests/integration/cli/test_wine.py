@@ -135,8 +135,13 @@ def test_cmd_exe_needs_double_quotes(laptop: Laptop, agent: RealAgent) -> None:
     assert 'Try: "echo hello"' in laptop.cmd("add hello @manually -- 'echo hello'", code=2)
     assert agent.jobs() == []
     laptop.variables |= {"MESHCRON_URL": f'"{agent.url}"', "MESHCRON_TOKEN": f'"{agent.token}"'}  # as `set` keeps them
-    laptop.cmd('add hello "0 3 * * *" -- "echo hello"')
+    laptop.cmd('add hello "0 3 * * *" --tz UTC -- "echo hello"')
     assert agent.call("GET", "/v1/jobs/hello")["schedule"] == "0 3 * * *"
+
+
+def test_a_time_of_day_needs_a_zone_because_that_of_windows_has_no_name(laptop: Laptop, agent: RealAgent) -> None:
+    assert "Try: --tz" in laptop.meshcron("add", "hello", "0 3 * * *", "--", "true", code=2)
+    assert agent.jobs() == []
 
 
 def test_ui_opens_a_link_that_signs_in(laptop: Laptop, agent: RealAgent) -> None:
