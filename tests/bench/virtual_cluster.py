@@ -12,7 +12,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.domain.model import Instant
-from meshcron.formats.rows import JobRow, JobStateRow, Row
+from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.rows import JobRow, JobStateRow, MetaRow, Row
 from tests.simulation.cluster import Cluster, Host
 
 SEED = 0
@@ -47,7 +48,10 @@ class Unwatched(Cluster):
 
 
 class VirtualCluster:
-    """`count` voters that form a cluster, and then restart with the given jobs on their disks."""
+    """`count` voters that form a cluster, and then restart with the given jobs on their disks.
+
+    The disks also get this build's protocol, which a real cluster enables with its first job.
+    """
 
     def __init__(self, count: int, jobs: Iterable[JobRow], states: Iterable[JobStateRow]) -> None:
         self._world = Unwatched(SEED)
@@ -56,7 +60,7 @@ class VirtualCluster:
             host.build = Timed
             host.start()
         self._wait(count)
-        stored: tuple[Row, ...] = (*jobs, *states)
+        stored: tuple[Row, ...] = (*jobs, *states, MetaRow("protocol", str(PROTOCOL)))
         for host in self._world.hosts:
             host.crash()
             host.disk.write(stored)

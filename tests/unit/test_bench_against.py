@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.formats.protocol import PROTOCOL
+
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
@@ -70,3 +72,15 @@ def test_a_comparison_without_names_leaves_out_the_figures_that_run_by_name(tmp_
     done = run_comparison(UNNAMED_PROGRAM, tmp_path)
     assert "<http>" in done.stdout, done.stderr
     assert "<http-" not in done.stdout
+
+
+VOTERS_PROGRAM = """
+import tick_cost, virtual_cluster
+cluster = virtual_cluster.VirtualCluster(3, *tick_cost.stored(tick_cost.TICKING, {}))
+print(*(host.agent.state.protocol for host in cluster._world.hosts))
+"""
+
+
+def test_the_voters_whose_ticks_are_timed_use_the_protocol_of_a_real_cluster(tmp_path):
+    done = run_comparison(VOTERS_PROGRAM, tmp_path)
+    assert done.stdout.split() == [str(PROTOCOL)] * 3, done.stderr
