@@ -243,7 +243,10 @@ def three_voters(
 
 
 def until_another_leads(cluster: RealCluster, old: str) -> None:
-    """Wait until all other agents agree on a new leader."""
+    """Wait until all other agents agree on a new leader, which then accepts writes.
+
+    One follower is not enough: it names the leader, and is ready, before that leader has committed its first entry.
+    """
     others = [agent for agent in cluster.agents if agent.name != old]
     wait_for(lambda: len(names := {one.leader_name for one in others}) == 1 and not names & {old, ""}, "a new leader")
 

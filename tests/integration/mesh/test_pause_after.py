@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import until_another_leads
 
 pytestmark = pytest.mark.slow
 
@@ -23,8 +24,7 @@ def test_a_new_leader_keeps_counting_the_failures_after_which_a_job_is_paused(cl
     cli("add", "sync", "@yearly", "--agent", agent.directory.name, "--pause-after", 2, *data_dir, "--", "exit 7")
     assert fail(agent, 1) == ""
     old.kill()
-    wait_for(lambda: agent.leader_name not in {"", old.directory.name}, "a new leader")
-    wait_for(lambda: agent.client("GET", "/ready").status == 200, "its first entry")
+    until_another_leads(cluster, old.name)
     assert fail(agent, 2) == "meshcron after 2 failed runs in a row"
     assert "paused after 2 failed runs in a row" in cli("ls", *data_dir)
     assert b"paused after 2 failed runs in a row" in agent.client("GET", "/ui").body
