@@ -124,7 +124,7 @@ def test_the_unit_tests_of_schedules_formats_and_the_store_pass_on_32_bits(machi
     machine.run("/opt/meshcron/bin/pip install --no-compile /wheels/*", timeout=600)
     assert machine.run(BITS) == "32\n"
     summary = machine.run(
-        f"cd /src && /opt/meshcron/bin/pytest -q -rs --tb=short -m 'not allzones' {UNIT_TESTS}", timeout=1500
+        f"cd /src && /opt/meshcron/bin/pytest -q -rs --tb=short -m 'not nightly' {UNIT_TESTS}", timeout=1500
     )
     print(summary)
     assert "skipped" not in summary.splitlines()[-1]

@@ -543,7 +543,7 @@ def all_changes() -> list[Change]:
     return list(found.values())
 
 
-@pytest.mark.allzones
+@pytest.mark.nightly
 @pytest.mark.parametrize("share", range(SHARES))
 def test_ticks_are_correct_at_every_clock_change_of_every_zone(share: int) -> None:
     """Nine common schedules are checked for six hours around each change from 2020 to 2035, against a scan of every
