@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from email import policy
 from email.errors import MessageError
 from email.headerregistry import Address
 from email.message import EmailMessage
@@ -167,11 +168,7 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
     """Compose the mail. A retry has the same `Message-ID`, whichever agent sends it."""
     message, rendered, user = progress.draft.message, progress.draft.render(), mail_server(receiver.server).user
     known = receiver.sender or (user if "@" in user else "")
-    mail = EmailMessage()
-    mail["From"] = header_address(
-        "meshcron", known or default_sender(user, [recipient.address for recipient in to], agent)
-    )
-    mail["To"] = [header_address(recipient.name, recipient.address) for recipient in to]
+    mail = addressed(known or default_sender(user, [recipient.address for recipient in to], agent), to)
     mail["Subject"] = rendered.title
     mail["Date"] = format_datetime(moment_of(progress.wall_us // SECOND_US))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
@@ -180,7 +177,19 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
     return mail
 
 
-def header_address(name: str, address: str) -> Address:
+def addressed(sender: str, to: Sequence[Recipient]) -> EmailMessage:
+    """A mail with only the headers From and To. Raises MessageError and ValueError.
+
+    An address outside ASCII has no encoded form, so it needs headers in UTF-8.
+    """
+    is_ascii = sender.isascii() and all(recipient.address.isascii() for recipient in to)
+    mail = EmailMessage(policy.default.clone(utf8=not is_ascii))
+    mail["From"] = _header_address("meshcron", sender)
+    mail["To"] = [_header_address(recipient.name, recipient.address) for recipient in to]
+    return mail
+
+
+def _header_address(name: str, address: str) -> Address:
     """An address for a header of a mail. Raises MessageError and ValueError."""
     try:
         return Address(name, addr_spec=address)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from email.errors import MessageError
-from email.message import EmailMessage
 from urllib.parse import urlsplit
 
 from meshcron.domain.notices import Receiver
@@ -53,10 +52,8 @@ def _check_url(receiver: Receiver) -> None:
 def _check_mail(receiver: Receiver) -> None:
     receivers.mail_server(receiver.server).host.encode("idna")  # as the resolver does
     recipients = [mail.with_domain(recipient, is_local_server=True) for recipient in receivers.recipients(receiver.to)]
-    message = EmailMessage()
     try:
-        message["From"] = mail.header_address("meshcron", receiver.sender or "meshcron@example.org")
-        message["To"] = [mail.header_address(recipient.name, recipient.address) for recipient in recipients]
+        message = mail.addressed(receiver.sender or "meshcron@example.org", recipients)
     except MessageError, ValueError:  # a delivery reports these as an invalid address
         return
     message.as_bytes()

@@ -158,6 +158,16 @@ def test_the_title_is_tried_only_if_sendmail_quotes_a_rejection(programs: Path, 
     assert (programs / "attempts").read_text() == "\n" * attempts
 
 
+@pytest.mark.parametrize(("to", "sender"), [("jürgen@example.org", OPS), (OPS, "cron@büro.example")])
+def test_sendmail_gets_an_address_outside_ascii_as_utf_8(programs: Path, to: str, sender: str) -> None:
+    script = programs / "sendmail"
+    script.unlink()
+    script.write_text('#!/bin/sh\n/bin/cat >"$HOME/mail"\n')
+    script.chmod(0o755)
+    assert attempt(Receiver(kind="mail", to=to, sender=sender)) == SendResult()
+    assert (programs / "mail").read_text().splitlines()[:2] == [f"From: meshcron <{sender}>", f"To: {to}"]
+
+
 def relay_through(box: Mailbox, home: Path) -> None:
     """Make `box` the relay of msmtp, with an alias for root."""
     (home / "aliases").write_text("root: admin@example.org\n")
