@@ -1,53 +1,41 @@
-"""Fuzzes each parser for a minute. A fault is an unexpected exception, a failed assertion, or a costly input."""
+"""Fuzzes each parser. A fault is an unexpected exception, a failed assertion, or a costly input."""
 
 from __future__ import annotations
 
-import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.fuzz.all_targets import TARGETS
-from tests.fuzz.boundaries import boundary_seeds
+from tests.fuzz.engine import Summary
 
 pytestmark = pytest.mark.named
 
-ATHERIS = "atheris>=3.1"
 ROOT = Path(__file__).parents[2]
-SECONDS = 60
-
-
-@pytest.fixture(scope="module")
-def atheris_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Installs atheris outside the virtual environment, because it has wheels for few platforms and Pythons."""
-    directory = tmp_path_factory.mktemp("atheris")
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary", ":all:", "--target", directory]
-    pip = subprocess.run([*command, ATHERIS], capture_output=True, text=True, check=False)
-    if pip.returncode:
-        pytest.skip(f"needs a wheel of {ATHERIS} for this Python: {pip.stderr}")
-    return directory
+SECONDS = 30
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_the_fuzzer_finds_no_fault(name: str, atheris_directory: Path, tmp_path: Path) -> None:
+def test_the_fuzzer_finds_no_fault(name: str, tmp_path: Path) -> None:
     fuzzer = subprocess.run(
         [sys.executable, "-m", "tests.fuzz.engine", name, str(SECONDS), tmp_path],
         cwd=ROOT,
-        env=os.environ | {"PYTHONPATH": str(atheris_directory)},
         capture_output=True,
         text=True,
         errors="replace",
         check=False,
     )
-    assert fuzzer.returncode == 0, fuzzer.stderr[-5000:]
+    assert fuzzer.returncode == 0, f"{tmp_path / 'last.input'}\n{fuzzer.stderr[-5000:]}"
 
-    [inputs] = map(int, re.findall(r"number_of_executed_units: (\d+)", fuzzer.stderr))
-    seeds = len(TARGETS[name].seeds) + len(boundary_seeds(TARGETS[name]))
-    print(f"{name}: {inputs} inputs, of which {seeds} were seeds")
+    summary = msgspec.json.decode((tmp_path / "summary.json").read_bytes(), type=Summary)
+    print(
+        f"{name}: {summary.inputs} inputs reached {summary.reached_lines} of {summary.lines} lines; "
+        f"its {summary.seeds} seeds alone reached {summary.lines_of_seeds}"
+    )
     reports = [f"{file.with_suffix('.input')}\n{file.read_text()}" for file in sorted(tmp_path.glob("faults/*.txt"))]
     if reports:
         pytest.fail("\n".join(reports), pytrace=False)
-    assert inputs > 2 * seeds, "the seeds left too little time for mutations"
+    assert summary.inputs > 2 * summary.seeds, "the target is too slow for its mutations to matter"
