@@ -1,6 +1,6 @@
 """The command line as a client on Windows and macOS, imitated by hiding what they lack (`other_system.py`).
 
-`test_wine.py` runs Windows's own Python.
+`test_windows.py` adds the streams and the shell of Windows.
 """
 
 from __future__ import annotations
@@ -29,6 +29,14 @@ from tests.systemd import layers
 from tests.unit.cli.command_tree import leaves
 
 YEAR_3001 = 32_535_216_000
+
+USES_OF_LINUX = [
+    "import sys; assert sys.platform == 'linux'",
+    "import os; os.geteuid()",
+    "from os import geteuid; geteuid()",
+    "import pwd; pwd.getpwnam",
+    "from pwd import getpwnam; getpwnam",
+]
 
 
 @pytest.fixture
@@ -80,6 +88,25 @@ def test_a_missing_url_or_token_gets_a_remedy_that_works_without_a_local_agent(
     ):
         result = CliRunner().invoke(root, ["ls"], env=variables)
         assert (result.exit_code, text in result.stderr) == (code, True), result.stderr
+
+
+@pytest.mark.parametrize("mode", ["normal", "all"])
+def test_the_imitation_holds_for_eager_and_lazy_imports(mode: str) -> None:
+    """Otherwise the commands would pass the tests of other systems as they run on Linux."""
+    script = f"""
+import contextlib, os, pwd, sys
+from tests.integration.cli.other_system import imitate
+
+imitate("win32")
+sys.set_lazy_imports({mode!r})
+for source in {USES_OF_LINUX!r}:
+    with contextlib.suppress(AssertionError, AttributeError, ImportError):
+        exec(source, {{"__name__": "meshcron.example"}})
+        print(source)
+"""
+    command = [sys.executable, "-c", script]
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, cwd=layers.CHECKOUT, check=True, timeout=120)
+    assert done.stdout == ""
 
 
 def test_shell_completion_on_a_mac_lists_the_refused_commands_too(monkeypatch: pytest.MonkeyPatch) -> None:
