@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.domain.model import Job
 from meshcron.domain.reasons import SEVERAL_PARENTS
 from meshcron.formats.entries import Entry, Intent, Intents, Queued
 from meshcron.formats.pending import Join
@@ -13,10 +14,21 @@ PAIRED_BY_LEADER = 10
 """The first protocol with `Paired` entries."""
 
 
+def _has_rounds(job: Job) -> bool:
+    return job.has_several_parents and not job.disabled
+
+
+def note_first_round(context: EntryContext, old: Job, wall_us: int) -> None:
+    """Store the time of an old edit that has enabled a job or added its second parent. It decides their order."""
+    child = context.state.named(old.name)
+    if child and _has_rounds(child.job) and not _has_rounds(old):
+        context.add_pending(Join(child.uid, (), since_wall_us=wall_us))
+
+
 def store_orders(context: EntryContext) -> None:
-    """Keep the order of each job's parents at the switch to protocol 13, from which on the schedules decide it."""
+    """Keep the order that each job's parents had before protocol 13, from which on the schedules decide it."""
     for uid, child in sorted(context.state.jobs.items()):
-        if child.job.has_several_parents and not child.job.disabled:
+        if _has_rounds(child.job):
             join = context.state.joins.get(uid) or Join(uid, ())
             boundary_us = join.boundary_wall_us or join.since_wall_us or child.created_wall_us
             context.add_pending(replace(join, boundary_wall_us=boundary_us))

@@ -62,15 +62,9 @@ ahead, so neither build has work while the other starts its jobs."""
 
 TICK = """
 import tick_cost as t
-from meshcron.formats.rows import MetaRow
-cluster, protocol = t.VirtualCluster, MetaRow("protocol", str(t.PROTOCOL))
-t.VirtualCluster = lambda count, jobs, states: cluster(count, jobs, [*states, protocol])
 print(t.cost_together(1000, {0}) if {0} > 1 else t.cost_alone(1000))
 """
-"""Prints the cost of a tick. Each build runs its own `tick_cost.py`, because that imports the core.
-
-The voters of 0.9.0 need the added row. Without it they stay at protocol 1, which keeps no health records.
-"""
+"""Prints the cost of a tick. Each build runs its own `tick_cost.py`, because that imports the core."""
 
 FILL = "import pathlib, sys, stored_jobs; stored_jobs.fill(pathlib.Path(sys.argv[1]), {0}, {1})"
 """Stores the jobs of the Overview. Each build runs its own `stored_jobs.py`, because that imports the store."""

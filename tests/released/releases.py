@@ -25,6 +25,8 @@ class Release:
     """A time shortly after the agent that wrote the data directory was killed."""
     needs_namespace: bool = False
     """Whether the data names receivers, which a test must not contact."""
+    secret_job: str = "secret"
+    """The job that prints the digest of a secret."""
 
     def __str__(self) -> str:
         return self.commit
@@ -145,6 +147,15 @@ R_07EB1C5E = Release(
 )
 """Version 0.9.0."""
 
+R_098D0A8A = Release(
+    commit="098d0a8a",
+    protocol=13,
+    restart_at="2027-01-09T22:21:55Z",
+    needs_namespace=True,
+    secret_job="cron-dump",
+)
+"""Version 0.10.0."""
+
 RELEASES = (
     R_480D0A9,
     R_8034C91,
@@ -157,6 +168,7 @@ RELEASES = (
     R_DE51C23F,
     R_C02FFA9B,
     R_07EB1C5E,
+    R_098D0A8A,
 )
 
 LAST_RELEASE = RELEASES[-1]

@@ -8,14 +8,12 @@ from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 
-from meshcron.core import lineage
 from meshcron.core.catalog.state import digest
 from meshcron.core.members import continuity, descriptions, outages
 from meshcron.formats.protocol import protocol_of
 from meshcron.store.database import read_only
 from meshcron.store.shapes import catalog_columns
 from tests.integration.mesh.real_cluster import RealCluster
-from tests.released.releases import OldAgent
 
 LOCAL_META_KEYS = (continuity.KEY, descriptions.KEY, outages.KEY, digest.KEY)
 """The key prefixes of the `meta` rows that each replica writes by itself."""
@@ -23,7 +21,7 @@ LOCAL_META_KEYS = (continuity.KEY, descriptions.KEY, outages.KEY, digest.KEY)
 ReplicatedTables = dict[str, set[tuple[object, ...]]]
 
 
-def replicated_tables(data_dir: Path, local_keys: tuple[str, ...] = LOCAL_META_KEYS) -> ReplicatedTables:
+def replicated_tables(data_dir: Path) -> ReplicatedTables:
     """The rows that an agent has derived from the log, by table. They include the position of the last applied entry.
 
     The agent may be stopped, killed or running.
@@ -34,7 +32,7 @@ def replicated_tables(data_dir: Path, local_keys: tuple[str, ...] = LOCAL_META_K
             table: set(database.execute(f"SELECT {', '.join(columns)} FROM {table}"))
             for table, columns in catalog_columns().items()
         }
-    tables["meta"] = {row for row in tables["meta"] if not row[0].startswith(local_keys)}
+    tables["meta"] = {row for row in tables["meta"] if not row[0].startswith(LOCAL_META_KEYS)}
     return tables
 
 
@@ -43,13 +41,11 @@ def stored_protocol(data_dir: Path) -> int:
     return protocol_of(dict(replicated_tables(data_dir)["meta"]))
 
 
-def wait_for_equal_tables(
-    data_dirs: Iterable[Path], seconds: float = 40.0, local_keys: tuple[str, ...] = LOCAL_META_KEYS
-) -> ReplicatedTables:
+def wait_for_equal_tables(data_dirs: Iterable[Path], seconds: float = 40.0) -> ReplicatedTables:
     """Wait until running replicas have equal tables, and return these. Fails with the rows that still differ."""
     data_dirs, until = list(data_dirs), time.monotonic() + seconds
     while True:
-        replicas = {data_dir.name: replicated_tables(data_dir, local_keys) for data_dir in data_dirs}
+        replicas = {data_dir.name: replicated_tables(data_dir) for data_dir in data_dirs}
         differences = _differences(replicas)
         if not differences:
             return replicas[data_dirs[0].name]
@@ -58,13 +54,8 @@ def wait_for_equal_tables(
 
 
 def assert_no_replica_diverged(cluster: RealCluster) -> None:
-    """Assert that the replicas reach equal tables, and that none has quarantined its database to get there.
-
-    An agent of the last release may lack the mark of a state to which the current build has applied old entries.
-    """
-    is_mixed = any(isinstance(agent, OldAgent) for agent in cluster.agents)
-    local_keys = (*LOCAL_META_KEYS, lineage.KEY) if is_mixed else LOCAL_META_KEYS
-    wait_for_equal_tables((agent.directory for agent in cluster.agents if agent.is_replica), local_keys=local_keys)
+    """Assert that the replicas reach equal tables, and that none has quarantined its database to get there."""
+    wait_for_equal_tables(agent.directory for agent in cluster.agents if agent.is_replica)
     assert list(cluster.directory.glob("*/set-aside*")) == []
 
 

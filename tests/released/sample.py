@@ -210,9 +210,9 @@ def served_certificate() -> str:
     return ssl.get_server_certificate(("127.0.0.1", SHARE_PORT), timeout=10)
 
 
-def assert_page_is_trusted(ca: str) -> None:
-    """Assert that a client with only this CA accepts the shared page. Call this inside the agent's namespace."""
+def assert_page_is_trusted(ca: str, port: int = SHARE_PORT) -> None:
+    """Assert that a client with only this CA accepts a page, by default the shared one. Call it in its namespace."""
     context = ssl.create_default_context(cadata=ca)
     context.verify_flags |= NO_CHECK_TIME
-    with socket.create_connection(("127.0.0.1", SHARE_PORT), timeout=10) as connection:
+    with socket.create_connection(("127.0.0.1", port), timeout=10) as connection:
         context.wrap_socket(connection, server_hostname="127.0.0.1").close()

@@ -31,7 +31,7 @@ from tests.released.upgraded import (
     assert_pairings_are_kept,
     assert_past_times_are_kept,
     assert_rounds_are_kept,
-    export_without_lines,
+    export_as_in,
     known_part,
     recorded_export,
     stopped_agents,
@@ -80,7 +80,7 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
     """After the restore, the API returns the same jobs, calendars and receivers as the release did, and the tokens
     work. The secrets still decrypt, even if the cluster key had been rotated."""
     with upgraded(release, tmp_path, from_backup=True) as agent:
-        assert export_without_lines(agent) == recorded_export(tmp_path)
+        assert export_as_in(release, agent) == recorded_export(tmp_path)
         recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
         assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200
@@ -113,9 +113,9 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
-        [before] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
-        agent.call("POST", "/v1/jobs/secret/run?wait=20")
-        after = agent.executions("secret")[-1]
+        [before] = [one for one in release.responses["executions"] if one["job_name"] == release.secret_job]
+        agent.call("POST", f"/v1/jobs/{release.secret_job}/run?wait=20")
+        after = agent.executions(release.secret_job)[-1]
         assert (after["id"] != before["id"], after["output"]) == (True, before["output"])
 
 

@@ -68,14 +68,16 @@ def pause_through_each_agent(cluster: RealCluster) -> None:
         assert agent.mesh["protocol"] == LAST_RELEASE.protocol, agent.name
 
 
-def sign_out_through_each_current_agent(cluster: RealCluster) -> None:
-    """The old agent could not apply a sign-out, so the page must not claim one."""
-    for agent in (cluster["two"], cluster["three"]):
+def sign_out_through_each_agent(cluster: RealCluster) -> None:
+    """A copy of the cookie is refused afterwards."""
+    for agent in cluster.agents:
         browser = Browser(agent.client.port)
         browser.get(agent.call("POST", "/v1/login-links")["path"])
+        copy = browser.cookie
         response = browser.send("/ui/logout", form_on="/ui/jobs")
-        assert (response.status, browser.cookie) == (503, "")
-        assert b"Signed out only in this browser" in response.body
+        assert (response.status, browser.cookie) == (303, "")
+        browser.cookie = copy
+        assert browser.get("/ui/jobs").status == 302
 
 
 def tag_the_old_agent(cluster: RealCluster, label: str) -> None:
@@ -111,7 +113,7 @@ def test_old_and_new_agents_work_as_one_cluster_under_either_leader(mixed: RealC
     write_through_each_agent(mixed, "old-leader")
     pause_through_each_agent(mixed)
     tag_the_old_agent(mixed, "old-leader")
-    sign_out_through_each_current_agent(mixed)
+    sign_out_through_each_agent(mixed)
     watch = Watch(mixed, "mixed")
     watch.begin()
     restart(mixed, watch, "old")
@@ -119,7 +121,7 @@ def test_old_and_new_agents_work_as_one_cluster_under_either_leader(mixed: RealC
     watch.end()
     pause_through_each_agent(mixed)
     tag_the_old_agent(mixed, "new-leader")
-    sign_out_through_each_current_agent(mixed)
+    sign_out_through_each_agent(mixed)
     back_up_through_each_build(mixed)
     assert_no_replica_diverged(mixed)
 

@@ -45,7 +45,7 @@ from tests.released.upgraded import (
     assert_ephemeral_job_is_remembered,
     assert_health_is_kept,
     assert_past_times_are_kept,
-    export_without_lines,
+    export_as_in,
     known_part,
     recorded_export,
     stopped_agents,
@@ -218,7 +218,7 @@ def test_calendars_receivers_pauses_and_secrets_are_kept_after_an_upgrade(
 @since_8034c91
 def test_the_job_export_is_unchanged_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
     """The definitions of jobs show no difference after the upgrade, and jobs keep their source."""
-    exported = export_without_lines(agent)
+    exported = export_as_in(release, agent)
     if release == R_07EB1C5E:  # this job was added after the export
         exported = [job for job in exported if job["name"] != "last"]
     assert exported == recorded_export(agent.unpacked)
@@ -265,14 +265,15 @@ def test_a_run_that_waited_for_a_lock_starts_after_an_upgrade(agent: UpgradedAge
 @since_8034c91
 def test_secrets_still_decrypt_after_an_upgrade(release: Release, tmp_path_factory: pytest.TempPathFactory) -> None:
     """A job prints the SHA-256 of two secrets. It prints the same after the upgrade as it did before."""
-    [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
+    name = release.secret_job
+    [recorded] = [one for one in release.responses["executions"] if one["job_name"] == name]
     with upgraded(release, tmp_path_factory.mktemp("secrets")) as agent:  # a run would change the shared audit log
         if release == R_4B78B09E:
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
-        agent.call("POST", "/v1/jobs/secret/run")
+        agent.call("POST", f"/v1/jobs/{name}/run")
 
         def succeeded() -> list[dict[str, Any]]:
-            return [one for one in agent.executions("secret") if one["success"] and one["id"] != recorded["id"]]
+            return [one for one in agent.executions(name) if one["success"] and one["id"] != recorded["id"]]
 
         [execution] = wait_for(succeeded, "a new successful run")
         assert output_of(agent, execution) == recorded["output"]

@@ -54,7 +54,7 @@ def test_the_interface_check_ignores_an_option_that_a_help_text_only_mentions_in
 @needs("curl")
 def test_the_current_build_keeps_the_documented_interface_of_the_last_release() -> None:
     done = check(RECORD)
-    assert (done.stdout, done.returncode) == ("all that is documented is there\n", 0), done.stderr
+    assert (done.stdout.partition(":")[0], done.returncode) == ("all that is documented is there", 0), done
 
 
 @pytest.mark.slow

@@ -127,3 +127,12 @@ def test_a_failed_run_of_a_parent_does_not_renew_its_stored_success():
     cuts = Cuts(recorded_logs("0.5.0")["home"])
     replica = cuts.check(200, {663})
     assert replica.state.joins[replica.state.named("upload").uid].parents == ("scan",)
+
+
+def test_the_rerun_of_a_lost_execution_keeps_the_id_under_which_it_was_started():
+    """Entry 172 orders the rerun. With another ID, the reports of its machine would not match it."""
+    cuts = Cuts(recorded_logs("0.2.0")["seed 1"])
+    replica = Replica(cuts.disks[171])
+    replica.apply(cuts.log.entries[171])
+    [rerun_id] = cuts.disks[172].executions.keys() - cuts.disks[171].executions.keys()
+    assert replica.disk.executions[rerun_id].attempt == 2

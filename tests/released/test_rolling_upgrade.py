@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import FIRST, OLDEST, PROTOCOL
+from meshcron.formats.protocol import OLDEST, PROTOCOL
 from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, MeshAgent, RealCluster, Watch
-from tests.released.releases import LAST_RELEASE, OldAgent
+from tests.released.releases import LAST_RELEASE, RELEASES, OldAgent
 from tests.released.replicas import assert_no_replica_diverged, stored_protocol
 
 pytestmark = pytest.mark.slow
@@ -103,15 +103,16 @@ def test_a_rolling_upgrade_under_jobs_runs_each_tick_once(servers: RealCluster, 
 def test_a_rolling_upgrade_without_jobs_raises_the_protocol_under_the_first_new_leader(
     servers: RealCluster, leader_is: str
 ) -> None:
-    """0.9.0 stays at the first protocol until it has a job. So an old leader writes entries whose rules the upgraded
-    followers lack, and a new leader raises the protocol of old followers."""
-    assert servers.leader.mesh["protocol"] == FIRST
+    """A release stays at the protocol of its predecessor until it has a job. So an old leader writes entries whose
+    rules the upgraded followers lack, and a new leader raises the protocol of old followers."""
+    without_jobs = RELEASES[-2].protocol
+    assert servers.leader.mesh["protocol"] == without_jobs
     leader, followers = servers.leader.name, [one.name for one in servers.followers]
     if leader_is == "first":
         upgrade(servers, leader, "--priority", "200")
         wait_for_leader(servers, leader)
     for name in followers:
-        wait_for_protocol(servers, OLDEST if leader_is == "first" else FIRST)
+        wait_for_protocol(servers, OLDEST if leader_is == "first" else without_jobs)
         upgrade(servers, name)
         servers[name].call("POST", "/v1/tokens", {"name": f"through-{name}", "role": "viewer"})
     assert servers.leader.name == leader

@@ -26,7 +26,7 @@ from meshcron.service.advice.one_shots import ALREADY_RUN
 from meshcron.store.files.directory import DataDirectory, machine_id
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment, wait_for
 from tests.netns.network import Network, enter
-from tests.released.releases import Release
+from tests.released.releases import R_098D0A8A, Release
 from tests.unit.api.api_client import Client, HttpResponse
 
 SHIFTED_CLOCK = """
@@ -148,10 +148,11 @@ def recorded_export(unpacked: Path) -> Any:
     return json.loads((file if file.exists() else unpacked / "jobs.json").read_bytes())
 
 
-def export_without_lines(agent: UpgradedAgent) -> Any:
-    """The response to `/v1/export` without the marks of crontab lines, which exactly the imported jobs must have."""
+def export_as_in(release: Release, agent: UpgradedAgent) -> Any:
+    """The response to `/v1/export`. Exactly the imported jobs must have the mark of a crontab line, which is removed
+    for the releases that exported none."""
     jobs, imported = agent.call("GET", "/v1/export"), agent.call("GET", "/v1/export?source=crontab")
-    for job in [job for job in jobs if job in imported]:
+    for job in [job for job in jobs if job in imported and release.protocol < R_098D0A8A.protocol]:
         del job["metadata"][CRONTAB_LINE]
         if not job["metadata"]:
             del job["metadata"]

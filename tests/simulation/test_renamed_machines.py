@@ -7,8 +7,6 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import HOST_TAG
-from meshcron.formats.protocol import OLDEST
-from tests.simulation.builds import release
 from tests.simulation.host import Host
 from tests.simulation.scenes import at_end, led, put, standing
 from tests.simulation.standalone_scenes import Site, every, is_gapless
@@ -109,17 +107,6 @@ def test_a_machine_that_is_recovered_under_a_new_name_keeps_its_jobs():
     boot_as(site, {site.voter: "nas"})
     assert site.job(uid).job.tags == {HOST_TAG: "nas"}
     assert site.ticks(uid, site.voter)
-
-
-def test_jobs_keep_the_old_name_while_an_agent_of_the_last_release_is_a_member():
-    site = Site()
-    site.worker.build = release(OLDEST)
-    old = site.voter.name
-    boot_as(site, {host: host.name for host in site.world.hosts})
-    uid = put(site.world, "pinned", "@manually", tags={HOST_TAG: old})
-    boot_as(site, {site.voter: "nas"})
-    assert "nas" in {member.name for member in led(site.world).agent.state.members.values()}
-    assert site.job(uid).job.tags == {HOST_TAG: old}
 
 
 def test_a_new_machine_with_the_former_name_of_another_gets_none_of_its_jobs():

@@ -19,8 +19,6 @@ CACHE = Path(os.environ.get("MACHINES_CACHE") or CHECKOUT / ".machines")
 PINS = "conf/constraints.txt"
 CONSTRAINTS = CHECKOUT / PINS
 PYTHON = "3.15"
-DEBIAN_PYTHON = "3.11"
-"""The version of a machine's `python3`, which is too old for this checkout."""
 PYTHON_HOME = "usr/local/python"
 SITE_PACKAGES = f"opt/meshcron/lib/python{PYTHON}/site-packages"
 
@@ -115,13 +113,13 @@ def wheels():
 
 
 def last_release():
-    """/released: the sources of the last release, and the wheels with which it runs on Debian's own Python."""
+    """/released: the sources of the last release, and the wheels that it pins."""
     from tests.released.releases import LAST_RELEASE  # scripts/release uses this module without meshcron
 
     def build(root):
         LAST_RELEASE.unpack_sources(root / "released")
         wanted = [*requirements(root / "released"), "apprise"]
-        download_wheels(root / "wheels", DEBIAN_PYTHON, [*wanted, "typing-extensions"], root / "released" / PINS)
+        download_wheels(root / "wheels", PYTHON, wanted, root / "released" / PINS)
 
     return cached("last-release", LAST_RELEASE.commit, build)
 

@@ -19,7 +19,7 @@ LONG_SECONDS = 1200
 
 RELEASED_INSTALLATION = """set -e
 cd /released
-python3 -m venv /opt/meshcron
+python3.15 -m venv /opt/meshcron
 /opt/meshcron/bin/pip install .
 ln -sf /opt/meshcron/bin/meshcron /usr/local/bin/
 meshcron up --print-unit >/etc/systemd/system/meshcron.service
@@ -54,7 +54,7 @@ def voters(machine):
 
 @pytest.fixture
 def cluster(machines):
-    """Three voters of the last release, installed with pip on Debian's own Python."""
+    """Three voters of the last release, installed with pip."""
     cluster = [machines.add(layers.last_release()) for _ in HOSTS]
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: machine.run(RELEASED_INSTALLATION, timeout=LONG_SECONDS), cluster))
@@ -160,9 +160,6 @@ def test_rolling_upgrade_stops_at_the_first_problem(cluster):
     wait_for(lambda: all(map(voters, cluster)) and "failed" not in leader.run("meshcron members"), "its return", 120)
 
     leader, second, third = order = leader_first(cluster)
-    leader.run("mv /usr/local/bin/python3.15 /root")
-    assert stopped("but /usr/bin/python3 is Python 3.11", order) == []
-    leader.run("mv /root/python3.15 /usr/local/bin")
     second.run("mv /wheels /no-wheels")
     assert stopped(f"the installation failed on {second.name}", order) == [second.name]
     second.run("mv /no-wheels /wheels")

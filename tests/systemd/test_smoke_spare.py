@@ -1,4 +1,4 @@
-"""A smoke test of the spare Python. CI runs it; test_distribution_upgrade.py has a real upgrade."""
+"""A smoke test of the spare Python. CI runs it."""
 
 import pytest
 

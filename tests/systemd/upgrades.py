@@ -1,16 +1,19 @@
-"""The jobs and checks of an upgrade from the last release, which runs on Debian's own Python."""
+"""The jobs and checks of an upgrade from the last release."""
 
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import spare_jobs
 from tests.systemd.container_jobs import add, result
 
-PROCESS = f"readlink /proc/$({spare_jobs.PID})/exe"
+
+def runs_the_release(machine):
+    version = machine.json("meshcron status --json")["agent"]["version"]
+    return version == machine.run("cat /released/meshcron/VERSION").strip()
 
 
 def start_jobs(machine):
     """Start a long run, and a frequent job. Both need helper programs of the agent. Returns the cluster's ID."""
     wait_for(lambda: spare_jobs.status(machine), "the old agent", 60)
-    assert machine.run(PROCESS) == "/usr/bin/python3.11\n"
+    assert runs_the_release(machine)
     machine.run("printf swordfish | meshcron secret set WORD")
     add(machine, "long", "--secret WORD", "touch /run/began; until [ -e /run/end ]; do sleep 0.2; done; echo $WORD")
     machine.run(f"meshcron add often '@every 1s' --secret WORD --http {machine.machines.webhook.url} --body hello")
@@ -25,7 +28,7 @@ def check_jobs(machine, cluster):
         return [run["status"] for run in machine.json("meshcron history often -n 500 --json")]
 
     wait_for(lambda: spare_jobs.status(machine), "the new agent", 60)
-    assert "3.11" not in machine.run(PROCESS)
+    assert not runs_the_release(machine)
     assert machine.json("meshcron status --json")["mesh"]["cluster"] == cluster
     machine.run("touch /run/end")
     assert (result(machine, "long")[0], machine.run("meshcron output long")) == ("success", "***\n")

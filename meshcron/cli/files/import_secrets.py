@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.options import require_protocol
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.job_files import FileJob
 from meshcron.cli.jobs.jobs import Job
@@ -23,7 +22,6 @@ def with_secrets(
     variables = [passwords[job.body["name"]] for job in jobs]
     if not any(variables):
         return list(jobs)
-    require_protocol(client, "an import with passwords")
     query = {"dry_run": "true"} if dry_run else None
     response = client.call("POST", url_path("secrets"), body={"suffix": suffix, "variables": variables}, query=query)
     return [

@@ -13,7 +13,7 @@ def may_leave_machine(state: State, execution: Execution) -> bool:
         return True
     # The reason for the pause of a tag begins with that tag: `role=web is paused`.
     is_machine_paused = reason_of(execution.reason) is Reason.PAUSED and "=" in execution.reason.partition(" ")[0]
-    if not state.has_new_rules or execution.stop == "kill" or not is_machine_paused:
+    if execution.stop == "kill" or not is_machine_paused:
         return False
     # Disabling, deleting and moving a job all keep the reason of an earlier stop request.
     job, progress = state.jobs.get(execution.uid), state.progress.get(execution.run_id)

@@ -15,7 +15,7 @@ def follow_name(context: EntryContext, pauses: Pauses, old: str, member: Member)
     """Let a stored member that was named `old` keep its assigned tags, its pause and its jobs."""
     state, new = context.state, member.name
     context.rows += assigned_tags.rename(state, old, new)
-    if old == new or not state.has_new_rules:
+    if old == new:
         return
     context.applied.former_name = old
     if described := state.described.get(member.number):

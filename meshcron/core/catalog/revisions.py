@@ -12,7 +12,7 @@ from meshcron.formats.rows import Drop
 
 def retire(context: EntryContext, state: JobState, successor: Job) -> None:
     """Remove a job's current revision. It stays stored for as long as open executions need it."""
-    if context.state.has_new_rules and runs_anywhere(state.job) and runs_anywhere(successor):
+    if runs_anywhere(state.job) and runs_anywhere(successor):
         _keep_choice_of_machines(context, state)
     if (state.uid, state.revision) in context.state.open_of:
         context.state.revisions[state.uid, state.revision] = state.job

@@ -26,7 +26,6 @@ from meshcron.files import NODE_FILE, PRIVATE_DIRECTORY_MODE, exists, is_inside,
 from meshcron.formats import backup
 from meshcron.formats.etcd_values import Claim
 from meshcron.formats.ledger_messages import restored_generation
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import Row
 from meshcron.net.keys import (
     FILE_NAME,
@@ -101,7 +100,7 @@ class Restore:
             counts=dict(self._contents.counts),
             removed=tuple(sorted(member.name for member in self._contents.members if member.name not in kept)),
             kept=tuple(sorted(kept)),
-            is_succession=len(self._contents.members) == 1 and self._manifest.protocol >= PROTOCOL,
+            is_succession=len(self._contents.members) == 1,
             replaces_data=exists(self._data_dir / DATABASE),
             etcd=str(self._config.ledger or ""),
             leaves_etcd=self._contents.meta.get("ledger") == "etcd" and not self._as_new_cluster,

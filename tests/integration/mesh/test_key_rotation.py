@@ -151,7 +151,6 @@ def test_machines_that_were_offline_during_two_key_rotations_can_rejoin(four: Re
     listen on new ports. Both receive the current key, and no run fails."""
     leader, worker = four.leader, four["four"]
     voter = next(one for one in four.followers if one.is_replica)
-    leader.add("raises-the-protocol")  # an offline voter would keep the protocol from rising
     for agent in (voter, worker):
         wait_for(
             lambda agent=agent: f'"{leader.record["node_id"]}"' in saved_addresses(agent), "the note of the voters"

@@ -149,4 +149,3 @@ async def test_a_closed_peer_gets_only_single_frames(monkeypatch: pytest.MonkeyP
         await until(lambda: len(b.heard) == 16)
         assert b.messages("a") == [message] * 16
         assert max(frame_counts) == 1
-        assert a.transport._fallbacks["b"]._request.reads_packed  # 0.9.0 packs its messages only if this is set

@@ -12,9 +12,12 @@ from msgspec.structs import replace
 from meshcron.core.schedule.rounds import shortest_interval_us
 from meshcron.core.schedule.schedule import parse
 from meshcron.domain.constants import DAY_US
-from meshcron.formats.protocol import OLDEST
+from meshcron.migrations.catalog import SCHEDULED_ORDER
 from meshcron.runtime.job_rounds import JobRounds
 from tests.unit.core.schedule_sets import ZONE, Family, local, wall_us
+
+UNORDERED = SCHEDULED_ORDER - 1
+"""The protocol of 0.9.0, in which the time at which a child was added or enabled decides the order of its parents."""
 
 ORDINARY = """\
 0 2 * * * | 30 2 * * * = 41 8463257a
@@ -94,7 +97,7 @@ def starts_around_clock_changes(schedules):
     days = 1 if 2 * shortest_us < DAY_US else 9 if shortest_us < 6 * DAY_US else 114
     starts = []
     for friday_us in map(wall_us, FRIDAYS):
-        family = Family(schedules, wall_us(f"{local(friday_us - days * DAY_US).date()} 12:20"), OLDEST)
+        family = Family(schedules, wall_us(f"{local(friday_us - days * DAY_US).date()} 12:20"), UNORDERED)
         family.upgrade()
         family.play(friday_us + (days + 3) * DAY_US)
         starts += family.starts
@@ -177,8 +180,8 @@ def test_parents_can_have_no_rounds(schedules):
 
 
 def upgraded_family():
-    """The last release has made `b` of 11:00 begin the rounds."""
-    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 10:00"), OLDEST)
+    """Release 0.9.0 has made `b` of 11:00 begin the rounds."""
+    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 10:00"), UNORDERED)
     family.upgrade()
     return family
 
@@ -201,8 +204,8 @@ def test_a_stored_child_keeps_its_order_until_the_schedule_of_a_parent_changes(e
     assert rounds(family).describe().startswith(f"Runs after {last} ")
 
 
-def test_a_child_that_was_enabled_under_the_last_release_keeps_the_order_of_that_time():
-    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 01:00"), OLDEST)
+def test_a_child_that_was_enabled_in_an_old_log_keeps_the_order_of_that_time():
+    family = Family("0 2 * * * | 0 11 * * *", wall_us("2027-01-04 01:00"), UNORDERED)
     family.edit("child", disabled=True)
     family.play(wall_us("2027-01-04 09:00"))
     family.edit("child", disabled=False)

@@ -1,4 +1,4 @@
-"""The sessions of the web UI that were signed out. No agent stores the other sessions. Since protocol 13."""
+"""The sessions of the web UI that were signed out. No agent stores the other sessions."""
 
 from __future__ import annotations
 

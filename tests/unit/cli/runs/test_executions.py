@@ -248,34 +248,6 @@ def test_kill_without_an_id_stops_all_open_executions_of_the_job(cli: Any, agent
     assert [each["status"] for each in agent.executions] == ["killed", "killed", "killed", "success"]
 
 
-def lack_the_route_that_kills_a_job(agent: Any) -> None:
-    missing = {"error": {"code": "no_such_path", "message": "this path does not exist"}}
-    agent.will_respond("POST", "/v1/jobs/hello/kill", type("R", (), {"status": 404, "value": missing, "headers": {}})())
-
-
-def test_kill_cancels_waiting_runs_first_if_the_leader_has_the_last_release(cli: Any, agent: Any) -> None:
-    """They would otherwise start in place of the killed run."""
-    lack_the_route_that_kills_a_job(agent)
-    agent.waiting = ["run-8", "run-9"]
-    agent.executions = [execution("4-one", status="running"), execution("5-one", status="armed", run_id="run-2")]
-    result = cli("kill", "hello", "--json")
-    assert [killed["run_id"] for killed in json.loads(result.stdout)] == ["run-8", "run-9", "run-2", "run-1"]
-    agent.waiting = ["run-9"]
-    result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, "Canceled waiting run run-9.\n")
-
-
-def test_kill_ignores_a_run_that_ends_in_the_meantime(cli: Any, agent: Any) -> None:
-    """If one of two runs ends before it can be killed, `kill` stops the other and succeeds."""
-    lack_the_route_that_kills_a_job(agent)
-    agent.waiting = ["run-9"]
-    agent.executions = [execution("4-one", status="running")]
-    gone = {"error": {"code": "unknown_execution", "message": "no execution named 'run-9'"}}
-    agent.will_respond("POST", "/v1/runs/run-9/kill", type("R", (), {"status": 404, "value": gone, "headers": {}})())
-    result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, SENT.format("4-one"))
-
-
 def test_kill_with_an_id_stops_only_that_execution(cli: Any, agent: Any) -> None:
     agent.executions = [execution("4-one", status="running"), execution("4-two", status="running")]
     assert cli("kill", "hello", "4-two").stdout == SENT.format("4-two")

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.formats import entries
-from meshcron.formats.protocol import OLDEST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import NODE, member, second
 
@@ -20,9 +19,9 @@ TAKE_NAME = entries.MemberPut(replace(member(3), name="agent2"), replaces=2, clu
 RECOVER = entries.Recovered(member(1), second(9), 1)
 
 
-def paused_after(steps: list[entries.Entry], protocol: int = PROTOCOL) -> set[str]:
+def paused_after(steps: list[entries.Entry]) -> set[str]:
     """The tags that are still paused after these entries and a restart."""
-    book = Book(protocol=protocol)
+    book = Book()
     book.apply(entries.MemberPut(member(2)))
     for tag in (OWN, *sorted(OTHERS)):
         book.apply(entries.Pause(True, second(5), tag=tag, drain=tag == OWN))
@@ -41,9 +40,8 @@ def paused_after(steps: list[entries.Entry], protocol: int = PROTOCOL) -> set[st
         pytest.param([LEAVE, RECOVER], id="a recovery completes the removal"),
     ],
 )
-def test_the_pause_of_a_machine_ends_with_its_removal_unless_the_cluster_has_old_agents(steps):
+def test_the_pause_of_a_machine_ends_with_its_removal(steps):
     assert paused_after(steps) == OTHERS
-    assert paused_after(steps, OLDEST) == {OWN, *OTHERS}
 
 
 @pytest.mark.parametrize(

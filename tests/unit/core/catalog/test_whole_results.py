@@ -8,7 +8,6 @@ from meshcron.core.catalog.waiting.store import too_late
 from meshcron.domain.constants import DAY_US
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.protocol import OLDEST, PROTOCOL
 from meshcron.service.timeline import run_of
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
@@ -16,8 +15,8 @@ from tests.unit.core.disk import second
 CHILDREN = {"after": {}, "rescue": {"when": "failure"}, "local": {"on_parent": True}}
 
 
-def family(protocol=PROTOCOL, **parent):
-    book = Book(members=3, protocol=protocol)
+def family(**parent):
+    book = Book(members=3)
     book.put(**parent)
     for name, fields in CHILDREN.items():
         book.put(name, parent_jobs=("job",), **fields)
@@ -119,15 +118,6 @@ def test_a_run_needs_no_laptop_and_no_machine_of_a_job_with_an_age(is_laptop):
     assert (triggered(book), result(book)) == ([AFTER, LOCAL], "success")
     catch_up(book)
     assert triggered(book) == [AFTER, AFTER, LOCAL, LOCAL]
-
-
-def test_a_child_that_has_started_before_the_upgrade_does_not_start_again():
-    book = family(OLDEST)
-    book.end(book.launch(1, down=(2,)).opened[0])
-    assert triggered(book) == [AFTER, LOCAL]
-    book.apply(entries.ProtocolVersion(PROTOCOL))
-    catch_up(book)
-    assert triggered(book) == [AFTER, LOCAL, LOCAL]
 
 
 def test_an_ephemeral_job_that_has_missed_a_server_is_not_deleted():

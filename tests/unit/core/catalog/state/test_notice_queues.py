@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from meshcron.core.catalog.state.notice_queues import (
     GIVE_UP_US,
     QUEUES_MAX,
@@ -16,11 +14,9 @@ from meshcron.domain.event_types import EventType
 from meshcron.domain.notices import Notice
 
 
-def add(
-    queues: NoticeQueues, number: int, to: str = "", event: EventType = "success", *, has_new_rules: bool = True
-) -> None:
+def add(queues: NoticeQueues, number: int, to: str = "", event: EventType = "success") -> None:
     notice = Notice(event=event, job="backup", at_wall_us=number)
-    queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False, has_new_rules=has_new_rules)
+    queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False)
 
 
 def test_the_total_number_of_queued_notices_is_bounded() -> None:
@@ -56,7 +52,7 @@ def test_an_empty_notification_queue_is_removed_when_there_are_too_many_queues()
         add(queues, number, to)
         if number:
             queues.begin_attempt(("ops", to), number, "c", alone=False)
-            queues.end_attempt(queues.queues["ops", to].head.message, ("ops", to), number, "", has_new_rules=True)
+            queues.end_attempt(queues.queues["ops", to].head.message, ("ops", to), number, "")
     add(queues, QUEUES_MAX, "new")
     assert len(queues.queues) == QUEUES_MAX
     assert [to for _, to in list(queues.queues)[:2]] == ["0000", "0002"]
@@ -72,16 +68,15 @@ def test_a_daily_summary_is_a_message_of_its_own() -> None:
     while queue.waiting:
         queues.begin_attempt(("ops", ""), 1, "c", alone=False)
         sent.append([one.event for one in queue.message().notices])
-        queues.end_attempt(queue.head.message, ("ops", ""), 1, "", has_new_rules=True)
+        queues.end_attempt(queue.head.message, ("ops", ""), 1, "")
     assert sent == [["success", "output"], ["digest"], ["success"]]
 
 
-@pytest.mark.parametrize(("has_new_rules", "kept"), [(False, WAITING_MAX), (True, 150)])
-def test_an_address_has_its_own_limit_only_beside_the_last_release(has_new_rules: bool, kept: int) -> None:
+def test_an_address_queues_more_notices_than_fit_into_one_message() -> None:
     queues = NoticeQueues()
-    for number in range(150):
-        add(queues, number, has_new_rules=has_new_rules)
-    assert queues.count == kept
+    for number in range(WAITING_MAX + 50):
+        add(queues, number)
+    assert queues.count == WAITING_MAX + 50
 
 
 def test_dropped_notices_count_as_given_up_for_a_day_although_deliveries_succeed() -> None:
@@ -91,7 +86,7 @@ def test_dropped_notices_count_as_given_up_for_a_day_although_deliveries_succeed
         queue = queues.queues["ops", ""]
         while queue.waiting:
             queues.begin_attempt(("ops", ""), now_us, "c", alone=False)
-            queues.end_attempt(queue.head.message, ("ops", ""), now_us, "", has_new_rules=True)
+            queues.end_attempt(queue.head.message, ("ops", ""), now_us, "")
         return [delivery.given_up for delivery in queues.deliveries(0)]
 
     for number in range(WAITING_IN_ALL_MAX + 5):
