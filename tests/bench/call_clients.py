@@ -86,13 +86,15 @@ class Clients:
     agent: TimedAgent
     bytecode: Path
     path: str
+    source: Path = ROOT
+    """The checkout whose command line runs."""
 
     def prepare(self, call: Call, values: Placeholders) -> Callable[[], Outcome]:
         """Do everything that is not timed, and return the function that makes the call."""
         first, *rest = (str(values.fill(word)) for word in call.line.split())
         body = values.fill(call.body)
         if first == "meshcron":
-            return lambda: self._run([sys.executable, "-m", "meshcron", *rest], body)
+            return lambda: self._run([sys.executable, "-m", "meshcron", *rest], body, call.variables)
         if first.startswith("scripts/"):
             return lambda: self._run([str(ROOT / first), *rest], body)
         if call.form is not None:
@@ -122,10 +124,11 @@ class Clients:
             connection.close()
         return Outcome(response.status, output, time.thread_time() - began)
 
-    def _run(self, command: list[str], typed: str | None) -> Outcome:
+    def _run(self, command: list[str], typed: str | None, more: Mapping[str, str] | None = None) -> Outcome:
         home = self.agent.directory.parent
         (home / "config.toml").touch()
-        variables = environment(self.bytecode) | {
+        variables = environment(self.bytecode, self.source) | {
+            **(more or {}),
             "MESHCRON_DATA_DIR": str(self.agent.directory),
             "MESHCRON_CONFIG": str(home / "config.toml"),
             "PATH": self.path,

@@ -28,6 +28,10 @@ class Call:
     """The agent is restarted before the call, so that its caches are empty."""
     is_bulk: bool = False
     """The call reads or writes everything, so the limit at the usual size does not apply."""
+    is_repeatable: bool = True
+    """Otherwise `--against` leaves it out."""
+    variables: Mapping[str, str] | None = None
+    """Additional environment variables of a program."""
     note: str = ""
 
     @property
@@ -39,6 +43,14 @@ JOB = {"name": "$new", "schedule": "0 0 1 1 *", "command": "true"}
 RECEIVER = {"kind": "webhook", "to": "$webhook", "every_job": False}
 PROBLEMS = (0, 1)
 """The exit codes of a command that reports problems, which the data has."""
+
+COMPLETION = Call(
+    "meshcron",
+    variables={"_MESHCRON_COMPLETE": "bash_complete", "COMP_WORDS": "meshcron s", "COMP_CWORD": "1"},
+    shows="status",
+    note="completing a command",
+)
+"""Only `--against` makes this call."""
 
 FIRST_READS = (
     Call("GET /ui", shows="Overview", is_first=True),
@@ -246,7 +258,7 @@ LAST_WRITES = (
     Call("meshcron enable --all"),
     Call("DELETE /v1/jobs/long-history/executions"),
     Call("DELETE /v1/members/machine-9"),
-    Call("meshcron members rm machine-10"),
+    Call("meshcron members rm machine-10", is_repeatable=False),
     Call("POST /v1/secrets-key", {"key": "A" * 43 + "="}),
 )
 """These change the seeded data."""

@@ -11,7 +11,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -19,12 +19,14 @@ from random import Random
 from threading import Thread
 
 from agents import ROOT, environment
+from builds import check_out
 from call_clients import Clients, Outcome, stub_programs
 from call_data import Size, TimedAgent, seed
 from call_placeholders import Placeholders
-from call_table import CALLS, Call
+from call_table import CALLS, COMPLETION, Call
 from failed import Failed
 from machine import background_load, description, peak_rss_bytes, reset_peak_rss, tree_cpu_ns
+from pairs import LONG_TURNS, Builds, Row, in_turns
 from table import aligned
 
 USUAL, LARGE = 1, 10
@@ -116,25 +118,51 @@ def cost_of(call: Call, clients: Clients, values: Placeholders) -> Cost:
     return Cost(agent_s, outcome.cpu_s, step_s, peak_bytes, outcome.peak_bytes, failure)
 
 
-def measure(calls: Sequence[Call], size: Size, random: Random, directory: Path) -> dict[str, Cost]:
-    """Seed a new agent, and make each call once."""
+@contextmanager
+def seeded(size: Size, random: Random, directory: Path) -> Iterator[tuple[Clients, str]]:
+    """Run and seed a new agent. Yields its clients, and the URL of a webhook."""
     began, bytecode, home = time.perf_counter(), directory / "bytecode", directory / str(size.factor)
     home.mkdir()
     path = stub_programs(home / "bin")
-    agent, costs = TimedAgent(home, bytecode, path), {}
+    agent = TimedAgent(home, bytecode, path)
     with webhook() as url:
         try:
             seed(agent, size, random, url)
             print(f"size {size.factor}: seeded after {time.perf_counter() - began:.0f} s", file=sys.stderr)
-            for call in calls:
-                try:
-                    costs[call.name] = cost_of(call, Clients(agent, bytecode, path), Placeholders(agent, size, url))
-                except (Failed, LookupError, OSError, HTTPException, subprocess.TimeoutExpired) as error:
-                    costs[call.name] = Cost(failure=repr(error))
+            yield Clients(agent, bytecode, path), url
         finally:
             agent.stop()
     print(f"size {size.factor}: done after {time.perf_counter() - began:.0f} s", file=sys.stderr)
-    return costs
+
+
+def attempt(call: Call, clients: Clients, size: Size, url: str) -> Cost:
+    try:
+        return cost_of(call, clients, Placeholders(clients.agent, size, url))
+    except (Failed, LookupError, OSError, HTTPException, subprocess.TimeoutExpired) as error:
+        return Cost(failure=repr(error))
+
+
+def measure(calls: Sequence[Call], size: Size, random: Random, directory: Path) -> dict[str, Cost]:
+    """Seed a new agent, and make each call once."""
+    with seeded(size, random, directory) as (clients, url):
+        return {call.name: attempt(call, clients, size, url) for call in calls}
+
+
+def compare(calls: Sequence[Call], commit: str, turns: int, random: Random, directory: Path) -> bool:
+    """Print the CPU time of each command's process beside that of another commit. Returns whether none is slower."""
+    size, rows = Size(USUAL), []
+    check_out(commit, directory / "other")
+    with seeded(size, random, directory) as (ours, url):
+        both = replace(ours, source=directory / "other"), ours
+        for call in calls:
+            pairs = in_turns(lambda side, _, call=call: attempt(call, both[side], size, url), turns)
+            if failure := next((cost.failure for pair in pairs for cost in pair if cost.failure), ""):
+                print(f"{call.name} failed: {failure}")
+                rows.append(Row(call.name, met=False))
+            else:
+                rows.append(Builds.row(call.name, [[cost.client_s * 1e3 for cost in pair] for pair in pairs]))
+    print(aligned([("CPU ms", commit, "this", "ratio", "middle half", "goal", "", ""), *(row.cells for row in rows)]))
+    return all(row.met is not False for row in rows)
 
 
 def misses(call: Call, costs: Mapping[int, Cost]) -> list[str]:
@@ -178,9 +206,14 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--only", default="", metavar="REGEX", help="only the calls whose names match")
     parser.add_argument("--directory", type=Path, help="where to write (default: that of TMPDIR)")
     parser.add_argument("--keep", action="store_true", help="leave the data directories and logs")
+    parser.add_argument("--against", metavar="COMMIT", help="compare the commands with those of this commit")
+    parser.add_argument("--turns", type=int, default=LONG_TURNS, metavar="N", help="the pairs of a comparison (5)")
     chosen = parser.parse_args(arguments)
+    commands = [call for call in CALLS if call.line.startswith("meshcron") and call.is_repeatable and not call.is_first]
     try:
-        calls = [call for call in CALLS if re.search(chosen.only, call.name)]
+        calls = [
+            call for call in ([COMPLETION, *commands] if chosen.against else CALLS) if re.search(chosen.only, call.name)
+        ]
     except re.error as error:
         parser.error(f"--only: {error}")
     if not calls:
@@ -193,6 +226,8 @@ def main(arguments: Sequence[str]) -> int:
         sizes = [chosen.size] if chosen.size else [USUAL, LARGE]
         try:
             compile_sources(directory / "bytecode")
+            if chosen.against:
+                return int(not compare(calls, chosen.against, chosen.turns, Random(chosen.seed), directory))
             by_size = {size: measure(calls, Size(size), Random(chosen.seed), directory) for size in sizes}
         except Failed as failure:
             sys.exit(str(failure))

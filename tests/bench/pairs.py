@@ -44,8 +44,8 @@ class Builds:
                 new.wait_until_formed()
             yield old, new
 
+    @staticmethod
     def row(
-        self,
         name: str,
         pairs: Sequence[Pair],
         goal: float | None = None,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 import threading
 import time
@@ -224,8 +225,6 @@ def terminal_width() -> int:
 
 
 def _columns() -> int:
-    import shutil  # noqa: PLC0415 - loads three compression libraries, which piped output does not need
-
     return shutil.get_terminal_size().columns
 
 

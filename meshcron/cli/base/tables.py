@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, islice, takewhile, zip_longest
 from typing import NamedTuple
 
+lazy import wcwidth
+
 GAP = "  "
 """The separator between columns."""
 
@@ -151,8 +153,6 @@ def width(text: str) -> int:
     """The number of terminal columns that a printable text takes."""
     if text.isascii():
         return len(text)
-    import wcwidth  # noqa: PLC0415 - slow to import, and most tables are ASCII
-
     return wcwidth.width(text)
 
 
@@ -160,8 +160,6 @@ def _graphemes(text: str) -> Iterator[str]:
     """The parts of a text that a line break must not divide, such as a letter with its accent."""
     if text.isascii():
         return iter(text)
-    import wcwidth  # noqa: PLC0415 - as in `width`
-
     return wcwidth.iter_graphemes(text)
 
 

@@ -10,8 +10,9 @@ from difflib import get_close_matches
 
 import click
 
+from meshcron.cli.base.common_options import COMMON_OPTIONS
 from meshcron.cli.base.failures import one_line
-from meshcron.cli.base.groups import COMMON_OPTIONS, SYNONYMS
+from meshcron.cli.base.groups import SYNONYMS
 
 SIMILARITY_MIN = 0.8
 """The ratio of difflib from which a name counts as a typo. `restart` and `restore` have 0.71."""

@@ -18,6 +18,8 @@ from meshcron.cli.cluster import shipped
 from meshcron.config import ETCD_KEYS, KEYS, Config, Key
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import MeshcronError, WrongConfiguration
+lazy from meshcron.daemon import offline
+lazy from meshcron.daemon.main import run
 
 RECOVER_KEYS = [*"config data_dir name key_file join no_mdns mdns_interface log_level log_format".split(), *ETCD_KEYS]
 """The keys that an offline recovery reads: the data directory, discovery, logging, and etcd."""
@@ -85,8 +87,6 @@ def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any
     if print_unit:
         click.echo(shipped.unit(flags), nl=False)
         return
-    from meshcron.daemon.main import run  # noqa: PLC0415 - too slow to import for --help
-
     with _without_restart(WrongConfiguration):
         ctx.exit(run(settings, lambda: load(flags)))
 
@@ -135,8 +135,6 @@ def recover(
         raise Failure("--without-etcd needs --to embedded; to continue on a new etcd, name it in --ledger", USAGE)
     if to == "etcd" and settings.ledger is None:
         raise Failure('--to etcd needs the setting "ledger"; add it to the configuration of all replicas', USAGE)
-    from meshcron.daemon import offline  # noqa: PLC0415 - as in `up`
-
     if salvage or rejoin:
         report = offline.salvage(settings) if salvage else offline.rejoin(settings)
     else:

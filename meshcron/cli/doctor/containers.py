@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
-lazy import shutil
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure

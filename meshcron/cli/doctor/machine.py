@@ -14,13 +14,14 @@ from meshcron.cli.base.screen import listed
 from meshcron.cli.doctor.findings import Finding
 from meshcron.cli.machine import service
 from meshcron.config import Config
+from meshcron.daemon.etcd_wiring import find_cluster_key
 from meshcron.errors import MeshcronError, StartRefused
 from meshcron.files import EXPOSED, LOCAL_FILE, exposure_remedy
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key
 from meshcron.runtime.absent_addresses import absent_addresses
+from meshcron.runtime.certificates import why_unusable
 from meshcron.runtime.doctor.survey import disk_warning, port_conflicts
 from meshcron.runtime.volume import missing_volume, nofail_mounts
-lazy from meshcron.runtime.certificates import why_unusable
 
 DISK_REMEDY = 'delete files on that disk, or lower output_total_max; "du -xh --max-depth=2 /" shows what uses the space'
 
@@ -76,8 +77,6 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
     try:
         found = find_key(named or (settings.key_file if settings else None), record.directory, os.environ)
         if settings and settings.ledger and not record.runs:
-            from meshcron.daemon.etcd_wiring import find_cluster_key  # noqa: PLC0415 - loads much of the agent
-
             found = find_cluster_key(settings, os.environ)
         has_started = (record.directory / LOCAL_FILE).exists()
     except (StartRefused, OSError) as error:

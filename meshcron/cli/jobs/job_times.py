@@ -6,15 +6,16 @@ import os
 from collections.abc import Mapping
 from contextlib import suppress
 
+from meshcron import config_loader
 from meshcron.cli.base import times
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import Job
 from meshcron.cli.jobs.typed_schedule import needs_zone, with_exact_time
+from meshcron.core.schedule.schedule import parse, zone_of
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.errors import MeshcronError
 from meshcron.text.times import in_zone
-lazy from meshcron.core.schedule.schedule import parse, zone_of
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 
@@ -42,8 +43,6 @@ def default_zone(screen: Screen, job: Job, replaced: Job | None = None) -> Job:
 
 
 def _configured_zone(environment: Mapping[str, str]) -> str:
-    from meshcron import config_loader  # noqa: PLC0415 - as in local.data_dir
-
     variables = {name: value for name, value in environment.items() if name in {"MESHCRON_CONFIG", ZONE_VARIABLE}}
     try:
         return config_loader.load({}, variables, config_loader.config_files({}, variables)).job_timezone

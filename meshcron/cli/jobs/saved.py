@@ -16,6 +16,7 @@ from meshcron.cli.jobs.shell_paths import data_paths
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job
+from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import (
     DEFAULT_GRACE_US,
     HOST_TAG,
@@ -26,9 +27,9 @@ from meshcron.domain.model import (
 from meshcron.domain.tag_words import ALL_MACHINES
 from meshcron.errors import InvalidSchedule
 from meshcron.formats.api_constants import MANUALLY
+from meshcron.runtime.volume import is_on_volume
 from meshcron.text import durations, invisible
 from meshcron.text.times import NEVER
-lazy from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 
 OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2>", "2>>", "&>", "2>&1", ">&2"})
 """Shell operators. They only take effect if the whole command is one argument."""
@@ -158,8 +159,6 @@ def _warn_of_container(client: Client, screen: Screen, job: Job) -> None:
 
 def _warn_of_pipe_in_image(client: Client, screen: Screen, job: Job) -> None:
     """Warn unless the command names paths, and all are on volumes. Only the mounts of this container are known."""
-    from meshcron.runtime.volume import is_on_volume  # noqa: PLC0415 - slow to import
-
     if without_counts(job["tags"]).get(HOST_TAG) != client.get(url_path(""))["agent"]["name"]:
         return
     problem = "--pipe-to writes inside the agent's container, not on the host"

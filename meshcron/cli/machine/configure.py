@@ -16,12 +16,15 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import DATA_DIR, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import running_config, service
+from meshcron.cli.machine.config_file import change, file_texts, undo, value_of
 from meshcron.cli.machine.failover import failover_warning
 from meshcron.cli.machine.running_config import Running, Unknown
 from meshcron.config import FILE_KEYS, RELOADED, SHARE_KEYS, Key, Setting
+from meshcron.core.schedule import schedule
 from meshcron.domain.diagnosis import STAYS_A_WORKER
 from meshcron.errors import InvalidRequest, MeshcronError
 from meshcron.files import ADOPT_FILE, NODE_FILE
+from meshcron.runtime.certificates import why_unusable
 
 State = Literal["in_use", "needs_reload", "needs_restart", "overridden", "not_running", "unknown"]
 
@@ -97,8 +100,6 @@ def set_(screen: Screen, /, args: tuple[str, ...], file: str | None, data_dir: P
     meshcron config set join 192.0.2.10 192.0.2.11
     meshcron config set tls_cert=cert.pem tls_key=key.pem
     """  # noqa: D301 - click needs the backspace
-    from meshcron.cli.machine.config_file import value_of  # noqa: PLC0415 - only a change needs tomlkit
-
     changes = {name: value_of(name, typed) for name, typed in _assignments(args).items()}
     _check_time_zone(str(changes.get("job_timezone", "")))
     _change(screen, _target(file, data_dir), changes)
@@ -136,8 +137,6 @@ def _assignments(args: Sequence[str]) -> dict[str, list[str]]:
 def _check_time_zone(zone: str) -> None:
     """The agent starts with any text here, and `meshcron add` would fail later."""
     if zone not in ("", "local"):
-        from meshcron.core.schedule import schedule  # noqa: PLC0415 - slow to import
-
         schedule.parse("@daily", timezone=zone, name="", anchor_us=0)
 
 
@@ -293,8 +292,6 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
 
 def _save(target: Target, changes: Mapping[str, Any]) -> tuple[list[Path], dict[Path, str]]:
     """Return the files that were rewritten and, if an agent is running, their old texts. Raises Failure."""
-    from meshcron.cli.machine.config_file import change, file_texts  # noqa: PLC0415 - loads tomlkit
-
     try:
         texts = file_texts(target.main) if isinstance(target.agent, Running) else {}
         files = change(changes, target.main, target.overrides)
@@ -306,8 +303,6 @@ def _save(target: Target, changes: Mapping[str, Any]) -> tuple[list[Path], dict[
 
 def _restore(main: Path, old_texts: Mapping[Path, str], agent: Running) -> None:
     """Undo `_save`, and make the agent read the old files again."""
-    from meshcron.cli.machine.config_file import undo  # noqa: PLC0415 - loads tomlkit
-
     undo(main, old_texts)
     running_config.reload(agent)
 
@@ -354,8 +349,6 @@ def _warn_of_voter_change(screen: Screen, rows: Sequence[Row]) -> None:
 
 def _warn_of_unusable_certificate(screen: Screen, rows: Mapping[str, Row]) -> None:
     """The agent loads a new `tls_cert` only at a restart, and then does not start if it cannot use the pair."""
-    from meshcron.runtime.certificates import why_unusable  # noqa: PLC0415 - loads ssl
-
     chain, key = str(rows["tls_cert"].value), str(rows["tls_key"].value)
     if chain and (why := why_unusable(Path(chain), Path(key))):
         screen.warning(f"the next start will fail: {why}")

@@ -23,6 +23,7 @@ from meshcron.domain.backups import RestorePlan
 from meshcron.formats.backup import BadBackup
 from meshcron.net.keys import read_key
 from meshcron.text.times import instant_text
+lazy from meshcron.daemon.offline import begin_restore
 
 SEARCH_KEYS = ("join", "no_mdns", "mdns_interface")
 RESTORE_KEYS = ("config", "data_dir", *SEARCH_KEYS, *ETCD_KEYS)
@@ -60,8 +61,6 @@ def restore(
     settings = _settings(flags)
     passphrase = None if passphrase_file is None else read_passphrase(passphrase_file)
     key = None if key_file is None else read_key(key_file)
-    from meshcron.daemon.offline import begin_restore  # noqa: PLC0415 - too slow to import for --help
-
     try:
         with _opened(file) as stream, closing(begin_restore(settings, stream, as_new_cluster=as_new_cluster)) as work:
             with progress("Checking the backup, and looking for the old cluster"):

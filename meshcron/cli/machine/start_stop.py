@@ -15,6 +15,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import service
 from meshcron.cli.machine.boot import control
 from meshcron.errors import MeshcronError
+from meshcron.runtime import machine_shutdown
 
 GOING_DOWN = "RC_GOINGDOWN"
 """The variable by which OpenRC tells a shutdown or a reboot from the stop of one service."""
@@ -65,8 +66,6 @@ def supervise() -> None:
 
 def _stop_with_jobs() -> None:
     """End the running jobs while their file systems are mounted. A mirror of an empty mount point deletes its copy."""
-    from meshcron.runtime import machine_shutdown  # noqa: PLC0415 - it needs Linux
-
     data_dirs = set()
     with suppress(MeshcronError):  # a wrong configuration must not prevent a stop
         data_dirs.add(service.data_dir())

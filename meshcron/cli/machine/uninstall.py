@@ -19,6 +19,7 @@ from meshcron.cli.machine import bundle, layout, leaving, returned_lines, servic
 from meshcron.cli.machine.boot import control
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import REMOVED
+lazy from meshcron.daemon.offline import delete_data, quarantine_data_dir
 
 
 @click.command()
@@ -124,14 +125,10 @@ def _keep(screen: Screen, data: Path, *, left: bool) -> None:
     if not left:
         screen.line(f'Kept the data in {data}. "meshcron install" continues with it.')
         return
-    from meshcron.daemon.offline import quarantine_data_dir  # noqa: PLC0415 - imports the whole agent
-
     screen.line(f'Kept the data in {quarantine_data_dir(data)}. "meshcron install" joins the cluster again.')
 
 
 def _purge(screen: Screen, data: Path) -> None:
-    from meshcron.daemon.offline import delete_data  # noqa: PLC0415 - imports the whole agent
-
     if data.exists():
         delete_data(data)
     for path in (layout.CONFIGURATION, layout.DROP_INS, *layout.saved_units(), *control.files()):

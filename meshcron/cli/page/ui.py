@@ -14,12 +14,15 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import click
+import segno
 
 from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.client_only import refusal
 from meshcron.cli.base.failures import NOT_ALLOWED, ApiFailure, Failure
 from meshcron.cli.base.local import LOOPBACK_HOSTS, AgentRecord
 from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
+from meshcron.cli.page import sharing
 from meshcron.domain.constants import ROLES
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
@@ -56,8 +59,6 @@ def ui(
     if share + unshare + bool(opens) > 1:
         raise click.UsageError("use only one of --open, --share and --unshare", click.get_current_context())
     if sys.platform != "linux" and (share or unshare):
-        from meshcron.cli.base.client_only import refusal  # noqa: PLC0415 - Linux does not need it
-
         raise refusal("ui --share" if share else "ui --unshare")
     if share:
         _share(client, screen, role or "operator", listen, plain)
@@ -94,8 +95,6 @@ def _link(client: Client) -> Any:
 
 def _share(client: Client, screen: Screen, role: str, listen: str | None, plain: bool | None) -> None:
     """The link is created before the port opens, so that a refusal changes nothing."""
-    from meshcron.cli.page import sharing  # noqa: PLC0415 - slow to import
-
     agent = sharing.agent_of(client)
     changes = sharing.checked_changes(agent, listen, plain)
     link = client.call("POST", url_path("login-links"), body={"role": role}, wait_for_leader=False).value
@@ -115,8 +114,6 @@ def _share(client: Client, screen: Screen, role: str, listen: str | None, plain:
 
 
 def _unshare(client: Client, screen: Screen) -> None:
-    from meshcron.cli.page import sharing  # noqa: PLC0415 - slow to import
-
     was_shared = sharing.close_listener(sharing.agent_of(client))
     screen.result({"shared": False}, "The page is no longer shared." if was_shared else "The page is not shared.")
     if was_shared:
@@ -125,8 +122,6 @@ def _unshare(client: Client, screen: Screen) -> None:
 
 def _show_qr_code(url: str) -> None:
     """Draw it on stderr, so that stdout has only the link. A terminal without block characters gets none."""
-    import segno  # noqa: PLC0415 - slow to import
-
     drawing = io.StringIO()
     segno.make_qr(url, error="L").terminal(drawing, compact=True, border=2)
     with suppress(UnicodeEncodeError):

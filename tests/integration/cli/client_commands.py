@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.integration.agent.real_agent import RealAgent
@@ -123,9 +123,15 @@ def run_lines(run_program: RunProgram, lines: list[str]) -> list[tuple[int, str]
 
 
 def unexpected_results(run_program: RunProgram, agent: RealAgent) -> list[tuple[str, int, str]]:
-    """Run SESSION and REFUSED. Returns each command line with another result than listed, with its code and output."""
+    """Run SESSION and REFUSED. Returns their `mismatches`."""
     refusals = [(line, 2, f'meshcron: "{what}" works only on Linux. ') for line, what in REFUSED.items()]
-    cases = [*SESSION, *refusals]
+    return mismatches(run_program, agent, [*SESSION, *refusals])
+
+
+def mismatches(
+    run_program: RunProgram, agent: RealAgent, cases: Sequence[tuple[str, int, str]]
+) -> list[tuple[str, int, str]]:
+    """Run cases like those of SESSION. Returns each command line with another result, with its code and output."""
     results = run_lines(run_program, [line.replace("AGENT_URL", agent.url) for line, _, _ in cases])
     return [
         (line, code, output)

@@ -16,6 +16,7 @@ import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
+from meshcron.cli import EAGER_COMMANDS
 from meshcron.cli.base import client, groups, local, times, windows
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.root import root
@@ -62,6 +63,29 @@ def test_each_command_works_or_says_that_it_needs_linux(platform: str, agent: Re
     client_commands.write_files(tmp_path, agent)
     run_program = on_platform(platform, tmp_path, MESHCRON_URL=agent.url, MESHCRON_TOKEN=agent.token)
     assert client_commands.unexpected_results(run_program, agent) == []
+
+
+def test_the_commands_for_linux_work_with_lazy_imports(agent: RealAgent, tmp_path: Path) -> None:
+    """Most tests call commands in their own process, where imports are eager. The test above runs the others."""
+    cases = (
+        ("config set slots 3", 0, "slots"),
+        ("config get slots", 0, "3"),
+        ("config list", 0, "slots"),
+        ("config unset slots", 0, "slots"),
+        ("doctor", 0, "clock"),
+        ("key show", 0, "fingerprint"),
+        ("certificate", 3, "no certificate"),
+        ("import crontab crontab --dry-run", 0, "collect"),
+        ("import ofelia --tz Nowhere", 2, "Nowhere"),
+        ("ui --unshare", 0, "not shared"),
+        ("service stop --help", 0, "Stop"),  # the command itself would stop this machine's service
+        ("leave", 2, "last machine"),
+    )
+    assert [name for name in LINUX_COMMANDS if name not in EAGER_COMMANDS and f"('{name}" not in str(cases)] == []
+    (tmp_path / "meshcron.toml").touch()
+    (tmp_path / "crontab").write_text("0 4 * * * collect\n")
+    variables = {"MESHCRON_DATA_DIR": str(agent.directory), "MESHCRON_CONFIG": str(tmp_path / "meshcron.toml")}
+    assert client_commands.mismatches(on_platform("native", tmp_path, **variables), agent, cases) == []
 
 
 def test_the_session_and_the_refusals_cover_every_command() -> None:

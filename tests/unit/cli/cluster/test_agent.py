@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
@@ -47,8 +46,8 @@ class FakeDaemon(ModuleType):
 @pytest.fixture
 def main(monkeypatch: pytest.MonkeyPatch) -> FakeDaemon:
     fake = FakeDaemon()
-    for module in ("main", "offline"):
-        monkeypatch.setitem(sys.modules, f"meshcron.daemon.{module}", fake)
+    monkeypatch.setattr("meshcron.cli.cluster.agent.run", fake.run)
+    monkeypatch.setattr("meshcron.cli.cluster.agent.offline", fake)
     for variable in ("MESHCRON_URL", "MESHCRON_TOKEN"):
         monkeypatch.delenv(variable, raising=False)
     return fake
