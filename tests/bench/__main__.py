@@ -88,7 +88,11 @@ TOGETHER: dict[str, Measure] = {
     "cut": cut.measure,
     "loss": loss.measure,
 }
-ALONE_BY_NAME: dict[str, Measure] = {"http": http_instant.measure, "output": live_output.measure}
+ALONE_BY_NAME: dict[str, Measure] = {
+    "http": http_instant.measure,
+    "output": live_output.measure,
+    "release": many_jobs.measure_release,
+}
 PAIR_BY_NAME: dict[str, Measure] = {"leaks": leaks.measure}
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
     "one": (ONE_AGENT, SHARED | ALONE | BY_NAME | ALONE_BY_NAME),

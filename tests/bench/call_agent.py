@@ -1,6 +1,7 @@
 """An agent that times the steps of its event loop: `python call_agent.py FILE up ...`.
 
-FILE holds the CPU time of the longest step in nanoseconds, as a 64-bit integer. The benchmark reads and resets it.
+FILE holds two 64-bit integers, which the benchmark reads and resets: the CPU time of the longest step in nanoseconds,
+and that of the longest release of free memory.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ import time
 from pathlib import Path
 
 from meshcron import cli
+from meshcron.runtime.processes.host import syscalls
 
 
-def shared_integer(path: Path) -> memoryview:
+def shared_integers(path: Path) -> memoryview:
     with path.open("r+b") as file:
-        return memoryview(mmap.mmap(file.fileno(), 8)).cast("q")
+        return memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
 
 
 def time_steps(longest_ns: memoryview) -> None:
@@ -31,6 +33,19 @@ def time_steps(longest_ns: memoryview) -> None:
     asyncio.BaseEventLoop._run_once = timed_step
 
 
+def time_releases(longest_ns: memoryview) -> None:
+    release = syscalls.release_free_memory
+
+    def timed_release() -> None:
+        began_ns = time.thread_time_ns()
+        release()
+        longest_ns[0] = max(time.thread_time_ns() - began_ns, longest_ns[0])
+
+    syscalls.release_free_memory = timed_release
+
+
 if __name__ == "__main__":
-    time_steps(shared_integer(Path(sys.argv.pop(1))))
+    longest = shared_integers(Path(sys.argv.pop(1)))
+    time_steps(longest[:1])
+    time_releases(longest[1:])
     cli.main()

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 from agents import LOOPBACK, Agent, wait_until
-from call_agent import shared_integer
+from call_agent import shared_integers
 from stored_jobs import DAY_US, opened, write
 
 from meshcron.domain.model import SECOND_US, Execution, Member, Status, execution_id
@@ -63,8 +63,9 @@ class TimedAgent(Agent):
         flags = "--no-mdns", "--tag", "role=web", "--notify-local", "127.0.0.1"
         super().__init__(NAME, directory / NAME, bytecode, *LOOPBACK, *flags)
         self._step_file = directory / "longest-step"
-        self._step_file.write_bytes(bytes(8))
-        self.longest_step_ns = shared_integer(self._step_file)
+        self._step_file.write_bytes(bytes(16))
+        longest_ns = shared_integers(self._step_file)
+        self.longest_step_ns, self.longest_release_ns = longest_ns[:1], longest_ns[1:]
         self.prefix = ["env", f"PATH={path}"]
 
     def _command_line(self) -> list[str]:

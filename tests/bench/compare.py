@@ -31,6 +31,7 @@ import instant
 import job_list
 import kinds
 import lateness
+import many_jobs
 import page
 import rare_request
 import request_bursts
@@ -45,7 +46,7 @@ from counting import StartLog
 from failed import Failed
 from goals import TWO_MACHINES, WORST_RATIO
 from load import CONNECTIONS, LoadSpec, generate
-from machine import cpu_ns
+from machine import cpu_ns, private_bytes
 from pairs import Builds, Pair, Row, in_turns
 from starting import one_start
 from table import quantile
@@ -55,6 +56,7 @@ GETS, POSTS = 500, 1000
 """The number of requests in one turn."""
 LISTED_JOBS = 10
 SETTLE_SECONDS = 5
+SHOWN_PAGES = ("", *"/jobs /jobs/bench_job /new /upcoming /history /machines /calendars /audit /settings".split())
 
 PERIOD = 4
 """In the lateness figure, each build's jobs are due every 4 s, and 2 s after the other's. An agent arms a tick 3 s
@@ -256,6 +258,21 @@ def idling(builds: Builds) -> Iterator[Row]:
         yield builds.row("idle, traffic in kB a second", sent)
 
 
+def browsed(builds: Builds) -> Iterator[Row]:
+    """Compare the private memory of an agent whose pages were shown. Each turn has new agents."""
+    pairs = []
+    for turn in range(builds.long_turns):
+        with builds.running(f"memory-{turn}") as clusters:
+            agents = [one.leader_agent for one in clusters]
+            for agent in agents:
+                agent.call("POST", "/v1/jobs?runoncreate=true", http_get.JOB)
+                for path in SHOWN_PAGES:
+                    agent.read(f"/ui{path}")
+            time.sleep(many_jobs.RELEASED_SECONDS)
+            pairs.append([private_bytes(agent.pid) / 2**20 for agent in agents])
+    yield builds.row("after its pages were shown, private MiB", pairs)
+
+
 def writing(builds: Builds) -> Iterator[Row]:
     """Compare what a run writes to the disk. Both clusters are measured during the same runs."""
     if why := why_not():
@@ -406,6 +423,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "ls": listing,
     "starting": starting,
     "idle": idling,
+    "memory": browsed,
     "disk": writing,
     "get": gets,
     "list": job_list.compare,
@@ -414,7 +432,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "page": overviews,
     **BY_NAME,
 }
-ALONE = frozenset({"kinds", "http", "ls", "starting", "list", "events", "page", *BY_NAME})
+ALONE = frozenset({"kinds", "http", "ls", "starting", "memory", "list", "events", "page", *BY_NAME})
 """The figures that are measured only with one agent."""
 TOGETHER = frozenset({"catchup"})
 """The figures that are measured only with three voters."""

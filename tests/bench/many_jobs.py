@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from bench import Bench
+from call_data import TimedAgent
 from failed import Failed
 from machine import cpu_ns, rss_bytes
 from stored_jobs import fill
@@ -14,6 +17,10 @@ from table import Figure
 JOBS = 100_000
 SETTLE_SECONDS = 3.0
 WATCH_SECONDS = 5.0
+RELEASED_SECONDS = 11.0
+"""An agent has returned its free memory after this time."""
+RELEASE_MAX_MS = 20
+DELETING_THREADS = 32
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
@@ -43,3 +50,35 @@ def measure(bench: Bench) -> Iterator[Figure]:
         f"<= {goals.many_rss_mb:g} MB",
         met=megabytes <= goals.many_rss_mb,
     )
+
+
+def measure_release(bench: Bench) -> Iterator[Figure]:
+    """Measure how long the return of free memory holds the event loop, during and after each peak."""
+
+    def delete_half() -> None:
+        with ThreadPoolExecutor(DELETING_THREADS) as pool:  # every other job, which leaves the most holes
+            list(pool.map(lambda number: agent.read(f"/v1/jobs/stored-{number}", "DELETE"), range(0, JOBS, 2)))
+
+    peaks = {
+        "its start": lambda: None,
+        "a list of all jobs, and an export": lambda: (agent.read("/v1/jobs"), agent.read("/v1/export")),
+        "the pages Overview and Jobs": lambda: (agent.read("/ui"), agent.read("/ui/jobs")),
+        "the deletion of half the jobs": delete_half,
+        "nothing": lambda: None,
+    }
+    (directory := bench.directory / "release").mkdir(parents=True)
+    agent = TimedAgent(directory, bench.bytecode, os.environ["PATH"])
+    try:
+        agent.start()
+        agent.stop()
+        fill(agent.directory, JOBS)
+        agent.start()
+        for name, make_peak in peaks.items():
+            make_peak()
+            time.sleep(RELEASED_SECONDS)
+            longest_ms, agent.longest_release_ns[0] = agent.longest_release_ns[0] / 1e6, 0
+            shown = f"{longest_ms:.1f} ms (then RSS {rss_bytes(agent.pid) / 1e6:.0f} MB)"
+            what = f"{JOBS:,} jobs: longest return of memory after {name}"
+            yield Figure(what, shown, f"< {RELEASE_MAX_MS} ms", met=longest_ms < RELEASE_MAX_MS)
+    finally:
+        agent.stop()
