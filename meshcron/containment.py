@@ -13,7 +13,7 @@ from types import TracebackType
 
 import structlog
 
-from meshcron.errors import UnknownJob, error_words
+from meshcron.errors import RestartNeeded, UnknownJob, error_words
 
 INTERNAL_ERROR = "internal error in meshcron, please report it"
 """The event that is logged with the traceback."""
@@ -25,6 +25,9 @@ is_enabled = False
 """Whether errors are contained. Only `daemon/main.py` sets it."""
 
 _logged_errors: set[str] = set()
+
+_NOT_CONTAINED = (UnknownJob, RestartNeeded)
+"""These are no faults of a job: it may be deleted at any time, and an upgrade concerns the whole agent."""
 
 
 def contain(error: Exception, job_name: str) -> str:
@@ -55,7 +58,7 @@ def attempt[*Arguments, Result](
     """
     try:
         return describe(*arguments)
-    except UnknownJob:  # a job may be deleted at any time
+    except _NOT_CONTAINED:
         raise
     except Exception as error:  # noqa: BLE001 - it concerns only this job
         errors.setdefault(job_name, contain(error, job_name))
@@ -83,7 +86,7 @@ class Contained:
         pass
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
-        if not isinstance(error, Exception) or isinstance(error, UnknownJob):  # a job may be deleted at any time
+        if not isinstance(error, Exception) or isinstance(error, _NOT_CONTAINED):
             return False
         self._errors.setdefault(self._job_name, contain(error, self._job_name))
         return True

@@ -10,15 +10,15 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import Struct
+from nacl.exceptions import CryptoError
+from nacl.public import PrivateKey, PublicKey, SealedBox
+from nacl.secret import Aead
+from nacl.utils import random
 
 from meshcron.errors import Conflict
-
-if TYPE_CHECKING:
-    from nacl.secret import Aead
 
 LABEL = "secrets"
 """The label with which the vault's key is derived from the cluster key."""
@@ -61,8 +61,6 @@ class Vault:
 
     def new_data_key(self) -> tuple[str, str]:
         """Create a data key. Returns its name and its stored form."""
-        from nacl.utils import random  # noqa: PLC0415 - the library takes 20 ms to load, and few clusters have secrets
-
         name = DATA_KEY + random(8).hex()
         return name, _stored({self.name: self.wrapped(name, random(32))})
 
@@ -115,16 +113,11 @@ class Vault:
 
 def public_key_of(secret_key: bytes) -> bytes:
     """Derive the public key from an X25519 secret key."""
-    from nacl.public import PrivateKey  # noqa: PLC0415 - as above
-
     return bytes(PrivateKey(secret_key).public_key)
 
 
 def seal_for(public_key: bytes, text: str) -> str:
     """Encrypt a text for the owner of an X25519 key. Raises ValueError for an invalid key."""
-    from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
-    from nacl.public import PublicKey, SealedBox  # noqa: PLC0415
-
     try:
         return base64.b64encode(SealedBox(PublicKey(public_key)).encrypt(text.encode())).decode()
     except CryptoError:
@@ -133,9 +126,6 @@ def seal_for(public_key: bytes, text: str) -> str:
 
 def open_sealed(secret_key: bytes, sealed: str) -> str:
     """Decrypt a result of `seal_for`. Raises Locked."""
-    from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
-    from nacl.public import PrivateKey, SealedBox  # noqa: PLC0415
-
     try:
         return SealedBox(PrivateKey(secret_key)).decrypt(base64.b64decode(sealed)).decode()
     except CryptoError, ValueError:
@@ -154,23 +144,15 @@ def _stored(sealed: dict[str, str], *, closed: bool = False) -> str:
     return msgspec.json.encode(DataKey(sealed, closed)).decode()
 
 
-def _box(key: bytes) -> Aead:
-    from nacl.secret import Aead  # noqa: PLC0415 - as above
-
-    return Aead(key)
-
-
 def encrypt(key: bytes, name: str, plain: bytes) -> bytes:
     """Encrypt and authenticate bytes with a 32-byte key and a random nonce, bound to a name."""
-    return bytes(_box(key).encrypt(plain, name.encode()))
+    return bytes(Aead(key).encrypt(plain, name.encode()))
 
 
 def decrypt(key: bytes, name: str, encrypted: bytes) -> bytes:
     """Decrypt a result of `encrypt`. Raises Locked."""
-    from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
-
     try:
-        return bytes(_box(key).decrypt(encrypted, name.encode()))
+        return bytes(Aead(key).decrypt(encrypted, name.encode()))
     except CryptoError, ValueError:
         raise Locked(_DAMAGED) from None
 

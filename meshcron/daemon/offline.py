@@ -6,7 +6,7 @@ import os
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from meshcron.config import Config
 from meshcron.daemon import etcd_wiring
@@ -15,9 +15,7 @@ from meshcron.errors import StartRefused
 from meshcron.net.keys import find_key
 from meshcron.runtime.logs import configure_logs
 from meshcron.runtime.recovery import choice, commands
-
-if TYPE_CHECKING:
-    from meshcron.runtime.recovery.restore import Restore
+from meshcron.runtime.recovery.restore import Restore
 
 
 def recover(config: Config, to: LedgerKind | None = None, *, without_etcd: bool = False) -> str:
@@ -56,8 +54,6 @@ def salvage(config: Config) -> str:
 
 def begin_restore(config: Config, file: BinaryIO, *, as_new_cluster: bool) -> Restore:
     """Prepare the offline restore of a backup. The caller closes it."""
-    from meshcron.runtime.recovery.restore import Restore  # noqa: PLC0415 - loads libsodium, which most agents never need
-
     configure_logs("warning", config.log_format)
     return Restore(config, file, partial(etcd_wiring.open_prefix, config), as_new_cluster=as_new_cluster)
 

@@ -28,6 +28,7 @@ PARAMETERS_MAX = 2048
 STANDALONE_TABLE = "CREATE TABLE IF NOT EXISTS standalone (key TEXT PRIMARY KEY, value TEXT NOT NULL)"
 """The local table for standalone jobs. It is created with its first row, so other databases keep their schema."""
 
+_SCHEMA, _QUERIES = (Path(__file__).with_name(f"{name}.sql").read_text("utf-8") for name in ("schema", "queries"))
 _NAME = "-- name: "
 _DROP_COLUMNS = len(DropHistory.__struct_fields__)
 _OPEN = ", ".join(f"'{status.value}'" for status in sorted(OPEN_STATUSES))
@@ -37,21 +38,17 @@ _ENDED = "CASE finished_wall_us WHEN 0 THEN scheduled_wall_us ELSE finished_wall
 
 def schema() -> str:
     """Return the SQL that creates an empty database with the current schema."""
-    return _text("schema.sql")
+    return _SCHEMA
 
 
 def queries() -> dict[str, str]:
     """The statements of queries.sql by name, without their comments and semicolons."""
     found = {}
-    for part in _text("queries.sql").split(_NAME)[1:]:
+    for part in _QUERIES.split(_NAME)[1:]:
         name, _, rest = part.partition("\n")
         lines = [line for line in rest.splitlines() if line and not line.startswith("--")]
         found[name] = "\n".join(lines).rstrip(";")
     return found
-
-
-def _text(name: str) -> str:
-    return Path(__file__).with_name(name).read_text(encoding="utf-8")
 
 
 def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:

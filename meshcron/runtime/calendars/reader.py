@@ -11,7 +11,8 @@ import msgspec
 
 from meshcron.core.schedule.calendars import calendar_body, day_of, is_icalendar
 from meshcron.domain.constants import HOUR_US
-from meshcron.errors import InvalidRequest
+from meshcron.errors import InvalidRequest, RestartNeeded
+from meshcron.runtime.installation import Sources
 
 CPU_SECONDS_MAX = 4
 """CPU time limit of the child process. It is below the 6 s timeout of a request that was forwarded to the leader."""
@@ -32,6 +33,8 @@ SIMPLIFY = "remove past years and events that repeat very often, or use a list w
 
 NOT_UTF_8 = 'some characters are unreadable, because the file is not UTF-8: save it as UTF-8, in Excel as "CSV UTF-8"'
 """For a text with U+FFFD. Dates are ASCII, so that is usually in a name, and no reason to refuse the days."""
+
+_INTERFACE = Sources("runtime/calendars/reader.py")
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -87,6 +90,8 @@ class CalendarReader:
 
 
 async def _ask_child(request: Request) -> Reply:
+    if not _INTERFACE.are_unchanged():
+        raise RestartNeeded
     pipe = asyncio.subprocess.PIPE
     command = (sys.executable, "-P", "-m", "meshcron.runtime.calendars.child")
     process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)

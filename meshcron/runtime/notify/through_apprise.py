@@ -19,6 +19,8 @@ from typing import Any
 import msgspec
 
 from meshcron.domain.notices import Receiver
+from meshcron.errors import RestartNeeded
+from meshcron.runtime.installation import Sources
 from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp, retry_after_us
 from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.redaction import quoted, secrets_of
@@ -43,6 +45,8 @@ UNKNOWN_URL = "Apprise does not know this kind of URL"
 SEPARATOR_BYTES = 8
 """Bytes reserved for the separator that Apprise puts between the title and the text."""
 
+_INTERFACE = Sources("runtime/notify/through_apprise.py", "runtime/notify/draft.py")
+
 
 class _Result(msgspec.Struct):
     """The result that the Apprise child process reports."""
@@ -54,6 +58,8 @@ class _Result(msgspec.Struct):
 
 async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
     """Send a message, and return when the service has accepted it. Raises Undelivered."""
+    if not _INTERFACE.are_unchanged():
+        raise Undelivered(str(RestartNeeded()))
     asked = msgspec.json.encode((receiver.to, draft))
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", __name__),

@@ -15,6 +15,7 @@ from meshcron.core.members.places import hosts_of
 from meshcron.domain import rotation
 from meshcron.domain.model import Resource
 from meshcron.errors import NoLeader
+from meshcron.formats import backup
 from meshcron.formats.protocol import protocol_of
 from meshcron.net.keys import ClusterKey
 from meshcron.store.shapes import catalog_columns
@@ -50,8 +51,6 @@ async def stream(
 def _file(
     snapshot: Snapshot, key: ClusterKey, name: str, gates: tuple[tuple[str, int], ...], wall_us: int
 ) -> Iterator[bytes]:
-    from meshcron.formats import backup  # noqa: PLC0415 - loads libsodium, which most agents never need
-
     snapshot.start()
     if stored := snapshot.meta.get(resource_key(rotation.KIND, rotation.NAME)):
         resource = msgspec.json.decode(stored, type=Resource)

@@ -10,10 +10,10 @@ import sys
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
 import structlog
 
+from meshcron.runtime.installation import PACKAGE, Sources
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
 from meshcron.runtime.processes.host.oom import OOM_SCORES
 
@@ -34,8 +34,6 @@ QUEUE_BYTES = 1024 * 1024
 
 GREETING_BYTES_MAX = 64 * 1024
 
-PACKAGE = Path(__file__).parents[3]
-
 SOURCES = (
     "connecting.py",
     "http_urls.py",
@@ -55,14 +53,6 @@ _START = (
 """The spare Python must be started through its wrapper. With -S, it would take its bare interpreter for itself."""
 
 _log = structlog.get_logger(__name__)
-
-
-def _read_sources() -> list[bytes]:
-    """Read the sender's code. Returns [] if a file cannot be read."""
-    try:
-        return [(PACKAGE / name).read_bytes() for name in SOURCES]
-    except OSError:
-        return []
 
 
 def _versions(paths: Iterable[str]) -> list[tuple[int, ...]]:
@@ -135,22 +125,23 @@ class Senders:
     """Provides the current sender. Only one thread uses this."""
 
     def __init__(self) -> None:
-        self._sources = _read_sources()
+        self._sources = Sources(*SOURCES)
         self.current: Sender | None = None
         self._failed_at = -math.inf
 
     def acquire(self) -> Sender | None:
-        """Return the sender, after starting one if necessary. Returns None if there can be none."""
+        """Return the sender, after starting one if necessary. Returns None after a failure or an upgrade."""
         if self.current and not self.current.is_usable():
             self.retire()
-        if self.current is None and time.monotonic() - self._failed_at >= RETRY_SECONDS and self._has_own_code():
+        if self.current is None and time.monotonic() - self._failed_at >= RETRY_SECONDS:
             try:
-                self.current = Sender()
+                self.current = Sender() if self._sources.are_unchanged() else None
+                if not self._sources.are_unchanged():  # the files may have changed during its start
+                    self.retire()
             except (OSError, ValueError) as error:
+                self.retire()
                 self._failed_at = time.monotonic()
                 _log.warning("cannot start the sender of HTTP jobs, so each starts its own process", why=str(error))
-            if not self._has_own_code():  # the files have changed during its start
-                self.retire()
         return self.current
 
     def retire(self) -> None:
@@ -158,7 +149,3 @@ class Senders:
         if self.current:
             self.current.close()
             self.current = None
-
-    def _has_own_code(self) -> bool:
-        """Whether the sender's files are still those of the agent's start. After an upgrade, they are not."""
-        return bool(self._sources) and _read_sources() == self._sources
