@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from meshcron.cli.base.screen import terminal_width
+lazy from meshcron.cli.base.screen import terminal_width
 
 COMMON = "Options"
 """The heading of the common options. Programs that read the help look for it."""

@@ -13,11 +13,11 @@ from meshcron import config_loader, systemd
 from meshcron.cli.base.failures import USAGE, Failure, from_error
 from meshcron.cli.base.long_help import FlatLongHelp
 from meshcron.cli.base.options import with_screen
-from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster import shipped
 from meshcron.config import ETCD_KEYS, KEYS, Config, Key
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import MeshcronError, WrongConfiguration
+lazy from meshcron.cli.base.screen import Screen
 lazy from meshcron.daemon import offline
 lazy from meshcron.daemon.main import run
 

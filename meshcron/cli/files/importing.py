@@ -16,10 +16,10 @@ from meshcron.cli.base.inputs import STDIN
 from meshcron.cli.base.screen import Screen, listed
 from meshcron.cli.files.apply import checked, parent_names
 from meshcron.cli.files.job_files import FileJob
-from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import Job
-from meshcron.core.schedule.schedule import parse
 from meshcron.errors import InvalidSchedule
+lazy from meshcron.cli.jobs.job_options import named_zone
+lazy from meshcron.core.schedule.schedule import parse
 
 NAMES_SHOWN_MAX = 10
 """How many jobs a warning names."""

@@ -8,10 +8,10 @@ from pathlib import Path
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.local import ConnectionOptions, find
-from meshcron.cli.cluster.cluster import Member
 from meshcron.domain.closed_machines import VOTERS_MIN
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.api_constants import MEMBER_STATUS
+lazy from meshcron.cli.cluster.cluster import Member
 
 REPLICAS_MIN = 2
 """The smallest number of replicas that survives the loss of one on etcd, where each replica can lead."""

@@ -18,14 +18,14 @@ from meshcron import config, config_loader, systemd
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, recorded
-from meshcron.cli.cluster import agent, shipped
-from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.machine import layout, unit
 from meshcron.cli.machine.boot import control
 from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE
 from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.runtime.volume import missing_volume
+lazy from meshcron.cli.cluster import agent, shipped
+lazy from meshcron.cli.cluster.cluster import why_not_ready
 
 NAME = "meshcron.service"
 
