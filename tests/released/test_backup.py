@@ -10,7 +10,9 @@ import pytest
 from meshcron.formats.protocol import OLDEST
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
+from tests.released.nightly import in_ci
 from tests.released.releases import (
+    LAST_RELEASE,
     R_07EB1C5E,
     R_3BABC4DC,
     R_4B78B09E,
@@ -31,7 +33,7 @@ from tests.released.upgraded import (
     assert_pairings_are_kept,
     assert_past_times_are_kept,
     assert_rounds_are_kept,
-    export_as_in,
+    export_without_lines,
     known_part,
     recorded_export,
     stopped_agents,
@@ -75,12 +77,12 @@ def restore_format_1(tmp_path: Path, **variables: str) -> None:
         agent.kill()
 
 
-@pytest.mark.parametrize("release", releases_since(R_AF03D821), indirect=True, ids=str)
+@pytest.mark.parametrize("release", in_ci(releases_since(R_AF03D821), LAST_RELEASE), ids=str)
 def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_path: Path) -> None:
     """After the restore, the API returns the same jobs, calendars and receivers as the release did, and the tokens
     work. The secrets still decrypt, even if the cluster key had been rotated."""
     with upgraded(release, tmp_path, from_backup=True) as agent:
-        assert export_as_in(release, agent) == recorded_export(tmp_path)
+        assert export_without_lines(agent) == recorded_export(tmp_path)
         recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
         assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200
@@ -121,7 +123,7 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
 
 def test_a_backup_of_protocol_4_is_converted_in_a_restore_as_a_new_cluster(tmp_path: Path) -> None:
     with stopped_agents(R_AF03D821, tmp_path, "data") as [agent]:
-        agent.restore(R_AF03D821, "--as-new-cluster")
+        agent.restore("--as-new-cluster")
         agent.flags = ()  # the new cluster has its own key
         agent.start()
         wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")

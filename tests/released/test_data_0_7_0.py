@@ -43,6 +43,7 @@ table inet firewall {
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_the_rounds_and_the_waiting_run_of_0_7_0_continue_after_an_upgrade(tmp_path: Path) -> None:
     if reason := why_not():
         pytest.skip(reason)

@@ -44,6 +44,7 @@ NEXT_DAY = replace(R_C02FFA9B, restart_at="2027-01-02T15:00:00Z")
 """By this time, all reminders in the data are due."""
 
 
+@pytest.mark.nightly
 def test_the_rounds_of_0_8_0_keep_the_order_of_moved_parents_after_an_upgrade(tmp_path: Path) -> None:
     with stopped_agents(R_C02FFA9B, tmp_path, "data", "two") as (voter, member):
         start_cluster(voter, member)
@@ -75,6 +76,7 @@ def test_a_machine_that_0_8_0_has_retired_does_not_start_after_an_upgrade(tmp_pa
         assert_start_ends_as_retired(retired)
 
 
+@pytest.mark.nightly
 def test_the_machines_that_0_8_0_has_removed_cannot_replace_the_cluster_after_an_upgrade(tmp_path: Path) -> None:
     """`stale` was recovered after its removal. `gone` has not applied its own removal, and is recovered while the
     cluster is off."""

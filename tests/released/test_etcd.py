@@ -74,6 +74,7 @@ def test_an_agent_with_an_empty_disk_continues_from_layout_1(tmp_path: Path) -> 
             agent.kill()
 
 
+@pytest.mark.nightly
 def test_three_agents_continue_from_layout_1_with_equal_databases(tmp_path: Path) -> None:
     """They start at once, so each may apply the old entries by itself. A job then gets its secret on all three."""
     with closing(RealCluster(tmp_path / "cluster", ["one", "two", "three"], KEY, ledger=ETCD)) as cluster:

@@ -42,7 +42,7 @@ def test_every_documented_command_keeps_its_options() -> None:
     for command_name, options in json.loads(RECORD.read_text())["documented"]["commands"].items():
         known = command(command_name)
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
-        assert set(options) - {"--help", "--help-all", "--version"} <= today, f"meshcron {command_name}"
+        assert set(options) - {"-h", "--help", "--help-all", "--version"} <= today, f"meshcron {command_name}"
 
 
 def test_the_interface_check_ignores_an_option_that_a_help_text_only_mentions_in_prose() -> None:
@@ -51,26 +51,28 @@ def test_the_interface_check_ignores_an_option_that_a_help_text_only_mentions_in
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @needs("curl")
 def test_the_current_build_keeps_the_documented_interface_of_the_last_release() -> None:
+    """This also starts the program for each command."""
     done = check(RECORD)
     assert (done.stdout.partition(":")[0], done.returncode) == ("all that is documented is there", 0), done
 
 
 @pytest.mark.slow
-def test_the_interface_check_reports_each_kind_of_removed_item(tmp_path: Path) -> None:
-    """The check reports a missing command, option, route, field, metric, label, parameter, variable, key and script."""
-    record = {
-        "commands": {"ls": ["--nowhere"], "nowhere": [], "token nowhere": ["--json"]},
-        "routes": {"/v1/jobs": ["GET", "DELETE"]},
-        "fields": {"status": [".nowhere"]},
-        "metrics": ["meshcron_nowhere", "meshcron_jobs{nowhere}"],
-        "operations": {"GET /v1/jobs": ["_start", "nowhere"]},
-        "configuration": {},
-        "variables": ["MESHCRON_NOWHERE", "MESHCRON_JOB for a run"],
-        "properties": ["nowhere", "schedule"],
-        "scripts": ["nowhere", "job-list"],
-    }
+@needs("curl")
+def test_the_interface_check_reports_only_the_items_that_were_never_there(tmp_path: Path) -> None:
+    """The record gets one such item of each kind. Its own commands are left to the test of their options."""
+    record = json.loads(RECORD.read_text())["documented"]
+    record["commands"] = {"": record["commands"][""], "nowhere": [], "token nowhere": ["--json"]}
+    record["commands"]["ls"] = ["-h", "--nowhere"]
+    record["routes"]["/v1/jobs"].append("DELETE")
+    record["fields"]["status"].append(".nowhere")
+    record["metrics"] += ["meshcron_nowhere", "meshcron_jobs{nowhere}"]
+    record["operations"]["GET /v1/jobs"].append("nowhere")
+    record["variables"].append("MESHCRON_NOWHERE")
+    record["properties"].append("nowhere")
+    record["scripts"].append("nowhere")
     file = tmp_path / "record.json"
     file.write_text(json.dumps({"documented": record}))
     done = check(file)
@@ -86,5 +88,5 @@ def test_the_interface_check_reports_each_kind_of_removed_item(tmp_path: Path) -
         "route: DELETE /v1/jobs",
         "script: nowhere",
         "variable: MESHCRON_NOWHERE",
-    ]
+    ], done.stderr
     assert done.returncode == 1

@@ -86,37 +86,19 @@ def run_backup(home: RealCluster) -> None:
 
 
 @pytest.mark.parametrize("ledger_kind", [EMBEDDED, pytest.param(ETCD, marks=pytest.mark.named)])
-def test_the_offline_worker_holds_the_protocol_back_and_runs_its_jobs_when_it_returns(home: RealCluster) -> None:
-    server = home["server"]
+def test_the_offline_worker_holds_the_protocol_back_and_is_refused_only_after_its_upgrade(home: RealCluster) -> None:
+    """It returns with the release, is upgraded, goes back too late, and is upgraded again."""
+    server, old = home["server"], home["nas"]
+    assert f"{HELD_BACK}. Try: {REMEDY}" in status(server)
+    assert complaints(server, "versions", "ports") == [("versions", "warning", HELD_BACK, REMEDY)]
     home.heal()
     run_backup(home)
     assert server.mesh["protocol"] == LAST_RELEASE.protocol
 
     upgrade(home, "nas")
-    home.heal()
-    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol")
-    assert version_warnings(server) == []
-
-
-def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(home: RealCluster) -> None:
-    """Meanwhile a token can be revoked, and the cluster key can be rotated."""
-    server = home["server"]
-    assert f"{HELD_BACK}. Try: {REMEDY}" in status(server)
-    assert complaints(server, "versions", "ports") == [("versions", "warning", HELD_BACK, REMEDY)]
-    cli("token", "add", "phone", "--data-dir", server.directory)
-    cli("token", "rm", "phone", "--data-dir", server.directory)
-    server.call("POST", "/v1/cluster-key/rotate", {"fingerprint": server.mesh["fingerprint"]})
-    assert server.mesh["protocol"] == LAST_RELEASE.protocol
-
-    cli("members", "rm", "nas", "--data-dir", server.directory)
     wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol", FORM_SECONDS)
     assert version_warnings(server) == []
 
-
-def test_a_worker_that_goes_back_too_late_is_reported_as_refused_and_not_as_asleep(home: RealCluster) -> None:
-    server, old = home["server"], home["nas"]
-    upgrade(home, "nas")
-    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol", FORM_SECONDS)
     assert home["nas"].stop() == 0
     home.agents[1] = old
     old.spawn()
@@ -131,4 +113,18 @@ def test_a_worker_that_goes_back_too_late_is_reported_as_refused_and_not_as_asle
     upgrade(home, "nas")
     home.heal()
     run_backup(home)
+    assert version_warnings(server) == []
+
+
+@pytest.mark.nightly
+def test_a_worker_that_never_returns_holds_the_protocol_back_until_it_is_removed(home: RealCluster) -> None:
+    """Meanwhile a token can be revoked, and the cluster key can be rotated."""
+    server = home["server"]
+    cli("token", "add", "phone", "--data-dir", server.directory)
+    cli("token", "rm", "phone", "--data-dir", server.directory)
+    server.call("POST", "/v1/cluster-key/rotate", {"fingerprint": server.mesh["fingerprint"]})
+    assert server.mesh["protocol"] == LAST_RELEASE.protocol
+
+    cli("members", "rm", "nas", "--data-dir", server.directory)
+    wait_for(lambda: server.mesh["protocol"] == NEXT.protocol, "the newest protocol", FORM_SECONDS)
     assert version_warnings(server) == []

@@ -13,6 +13,7 @@ from tests.released.releases import LAST_RELEASE, OldAgent
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_an_agent_with_an_older_protocol_is_refused_and_asked_to_upgrade(
     tmp_path: Path, old_build: dict[str, str]
 ) -> None:

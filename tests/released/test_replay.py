@@ -13,6 +13,7 @@ import pytest
 from meshcron.core.lineage import needs_old_rules
 from meshcron.domain.reasons import SEVERAL_PARENTS
 from meshcron.formats.protocol import is_outdated, protocol_of
+from tests.released.nightly import in_ci
 from tests.released.replay import Replica, recorded_logs
 from tests.released.versions import recorded_versions
 
@@ -81,9 +82,12 @@ class Cuts:
         return replica
 
 
-@each_version
+@pytest.mark.parametrize("version", in_ci(recorded_versions(), "0.2.0", "0.6.0", "0.9.0"))
 def test_a_sample_of_cuts_changes_no_definition_or_started_run_and_starts_no_run_again(version):
-    """Each log is applied whole, from one random cut on, and one entry at a time at ten others."""
+    """Each log is applied whole, from one random cut on, and one entry at a time at ten others.
+
+    CI has the oldest version, the last whose catalog paired parents, and the last without a stored order of parents.
+    """
     for log in recorded_logs(version).values():
         cuts, rng = Cuts(log), random.Random(f"{version} {log.name}")
         for cut in (0, rng.choice(cuts.outdated)):

@@ -10,7 +10,16 @@ import pytest
 
 from meshcron.formats.protocol import OLDEST, PROTOCOL
 from tests.integration.agent.real_agent import ROOT, wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, MeshAgent, RealCluster, Watch
+from tests.integration.mesh.real_cluster import (
+    FORM_SECONDS,
+    SHORT_TIMERS,
+    MeshAgent,
+    RealCluster,
+    Watch,
+    until_another_leads,
+)
+from tests.released import rounds
+from tests.released.mixed_requests import back_up_through_each_build, send_through_each_agent
 from tests.released.releases import LAST_RELEASE, RELEASES, OldAgent
 from tests.released.replicas import assert_no_replica_diverged, stored_protocol
 
@@ -79,27 +88,60 @@ def wait_for_leader(cluster: RealCluster, name: str) -> None:
     wait_for(lambda: {one.leader_name for one in cluster.agents} == {name}, f"the lead of {name}", FORM_SECONDS)
 
 
-@pytest.mark.parametrize("leader_is", ["last", pytest.param("first", marks=pytest.mark.named)])
-def test_a_rolling_upgrade_under_jobs_runs_each_tick_once(servers: RealCluster, leader_is: str) -> None:
-    """A leader that is upgraded first leads again, so each build leads followers of the other in one of the cases."""
+def test_a_rolling_upgrade_under_jobs_runs_each_tick_and_each_child_once(servers: RealCluster) -> None:
+    """The leader is upgraded last. Before that it returns once with the release, so each build leads the other, and
+    every agent accepts requests in both phases. Each step interrupts a round."""
+    rounds.add_jobs(servers)
+    watch = Watch(servers, "upgrade")
+    watch.begin()
+    wait_for_protocol(servers, LAST_RELEASE.protocol)
+    plans, leader = rounds.plans(servers), servers.leader
+
+    rounds.begin_round(servers)
+    for follower in servers.followers:
+        upgrade_under_jobs(servers, watch, follower.name)
+    assert servers.leader is leader
+    send_through_each_agent(servers, "old-leader")
+    rounds.complete_round(servers, 1)
+
+    rounds.begin_round(servers)
+    watch.away(leader)
+    assert leader.stop() == 0
+    until_another_leads(servers, leader.name)
+    servers.heal(seconds=FORM_SECONDS)
+    watch.back(leader)
+    send_through_each_agent(servers, "new-leader")
+    back_up_through_each_build(servers)
+    assert servers.leader is not leader
+    upgrade_under_jobs(servers, watch, leader.name)
+    wait_for_protocol(servers, PROTOCOL)
+    rounds.complete_round(servers, 2)
+
+    watch.end()
+    assert rounds.plans(servers) == plans
+    assert_no_replica_diverged(servers)
+
+
+@pytest.mark.named
+def test_a_rolling_upgrade_that_begins_with_the_leader_runs_each_tick_once(servers: RealCluster) -> None:
+    """The leader leads again after its upgrade."""
     watch = Watch(servers, "upgrade")
     watch.begin()
     wait_for_protocol(servers, LAST_RELEASE.protocol)
     leader, followers = servers.leader.name, [one.name for one in servers.followers]
-    if leader_is == "first":
-        upgrade_under_jobs(servers, watch, leader, "--priority", "200")
-        wait_for_leader(servers, leader)
+    upgrade_under_jobs(servers, watch, leader, "--priority", "200")
+    wait_for_leader(servers, leader)
     for name in followers:
         upgrade_under_jobs(servers, watch, name)
     assert servers.leader.name == leader
-    if leader_is == "last":
-        upgrade_under_jobs(servers, watch, leader)
     wait_for_protocol(servers, PROTOCOL)
     watch.end()
     assert_no_replica_diverged(servers)
 
 
-@pytest.mark.parametrize("leader_is", [pytest.param("last", marks=pytest.mark.named), "first"])
+@pytest.mark.parametrize(
+    "leader_is", [pytest.param("last", marks=pytest.mark.named), pytest.param("first", marks=pytest.mark.nightly)]
+)
 def test_a_rolling_upgrade_without_jobs_raises_the_protocol_under_the_first_new_leader(
     servers: RealCluster, leader_is: str
 ) -> None:

@@ -22,12 +22,14 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import NEW_FIELDS, OLDEST, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
+from tests.released.nightly import in_ci
 from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
 
-LOGS = 300
-SIMULATED_LOGS = 12
+RANDOM_SEEDS = (range(100), range(100, 300))
+SIMULATED_SEEDS = (range(3), range(3, 12))
+"""The seeds of CI, and those of the nightly run."""
 
 PLAIN = Job(name="", schedule="")
 """A job with the default in every field."""
@@ -88,21 +90,23 @@ def encoded(rows) -> list[list[str]]:
 
 
 @pytest.mark.slow
-def test_each_log_entry_produces_the_same_rows_as_in_the_release(old_build: dict[str, str]) -> None:
+@pytest.mark.parametrize("seeds", in_ci(RANDOM_SEEDS, RANDOM_SEEDS[0]), ids=str)
+def test_each_log_entry_produces_the_same_rows_as_in_the_release(old_build: dict[str, str], seeds: range) -> None:
     """The current build and the release apply the same random logs, which include offline machines and executions that
     never started."""
-    books = [OldBook() for _ in range(LOGS)]
-    for seed, book in enumerate(books):
+    books = [OldBook() for _ in seeds]
+    for seed, book in zip(seeds, books, strict=True):
         SeededLog(seed, book).write(STEPS)
     compare(books, old_build)
-    assert sum(book.down for book in books) > LOGS / 10, "hardly any machine is offline in these logs"
+    assert sum(book.down for book in books) > len(seeds) / 10, "hardly any machine is offline in these logs"
 
 
 @pytest.mark.slow
-def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(old_build):
+@pytest.mark.parametrize("seeds", in_ci(SIMULATED_SEEDS, SIMULATED_SEEDS[0]), ids=str)
+def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(old_build, seeds):
     """Simulated clusters produce logs in which runs wait for conditions, locks, parent jobs and other machines. The
     current build and the release each apply these logs, and must store the same rows."""
-    logs = [SimulatedLog(log_at_protocol(seed, OLDEST)) for seed in range(SIMULATED_LOGS)]
+    logs = [SimulatedLog(log_at_protocol(seed, OLDEST)) for seed in seeds]
     compare(logs, old_build)
 
 

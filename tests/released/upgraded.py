@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -57,10 +58,11 @@ class NamespaceClient(Client):
 class UpgradedAgent(RealAgent):
     """An agent on the directory `name` of an unpacked archive. With a `namespace`, it runs in that namespace."""
 
-    def __init__(self, unpacked: Path, namespace: str, name: str = "data") -> None:
+    def __init__(self, release: Release, unpacked: Path, namespace: str, name: str = "data") -> None:
         flags = ["--key-file", str(unpacked / "cluster.key"), "--tag", "role=web", "--tag", "site=a"]
         before: Sequence[str] = ("ip", "netns", "exec", namespace) if namespace else ()
         super().__init__(unpacked / name, *flags, before=before)
+        self.release = release
         self.unpacked = unpacked
         self.namespace = namespace
 
@@ -97,14 +99,14 @@ class UpgradedAgent(RealAgent):
         client.token = (self.unpacked / token_file).read_text().strip()
         return client
 
-    def restore(self, release: Release, *flags: str) -> None:
+    def restore(self, *flags: str) -> None:
         """Replace the data directory with the backup of the release. The passphrase opens its cluster key."""
         shutil.rmtree(self.directory)
         passphrase = self.unpacked / "passphrase"
         passphrase.touch(mode=0o600)
-        passphrase.write_bytes(release.backup.with_suffix(".passphrase").read_bytes())
+        passphrase.write_bytes(self.release.backup.with_suffix(".passphrase").read_bytes())
         options = ("--passphrase-file", passphrase, "--no-mdns", "--yes", *flags)
-        done = self.run_command("restore", release.backup, *options)
+        done = self.run_command("restore", self.release.backup, *options)
         assert done.returncode == 0, done
 
 
@@ -113,7 +115,7 @@ def upgraded(release: Release, directory: Path, *, from_backup: bool = False) ->
     """A ready agent on the data or the backup of a release."""
     with stopped_agents(release, directory, "data") as [agent]:
         if from_backup:
-            agent.restore(release)
+            agent.restore()
         agent.start()
         agent.wait_until_ready()
         yield agent
@@ -133,7 +135,7 @@ def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[l
     (directory / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_ns=offset_ns))
     with ExitStack() as stack:
         namespace = stack.enter_context(_namespace(directory.name)) if release.needs_namespace else ""
-        agents = [UpgradedAgent(directory, namespace, name) for name in names]
+        agents = [UpgradedAgent(release, directory, namespace, name) for name in names]
         try:
             yield agents
         finally:
@@ -142,17 +144,52 @@ def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[l
                     agent.kill()
 
 
+def output_of(agent: UpgradedAgent, execution: dict[str, Any]) -> str:
+    response = agent.client("GET", f"/v1/executions/{quote(execution['job_name'])}/{execution['id']}/output")
+    assert response.status == 200, response
+    return response.body.decode()
+
+
+def statuses_of(agent: UpgradedAgent, name: str) -> list[str]:
+    return [one["status"] for one in agent.executions(name)]
+
+
+def results_of(agent: UpgradedAgent, name: str) -> list[tuple[str, str]]:
+    """The status of each execution, and its output if it has exited.
+
+    The `output` of a record lacks whatever was copied over 2 s after the exit, as on a busy machine. The complete
+    output gets it later, so wait for the expected results.
+    """
+    results = []
+    for one in agent.executions(name):
+        has_exited = one["status"] in {"success", "failed"}
+        results.append((one["status"], output_of(agent, one) if has_exited else ""))
+    return results
+
+
+def assert_history_is_kept(agent: UpgradedAgent) -> None:
+    """Assert that the times, exit codes, reasons and complete outputs of the recorded executions are unchanged."""
+    recorded = agent.release.responses["executions"]
+    with ThreadPoolExecutor(8) as pool:  # each request for the output of an offline machine waits for a timeout
+        outputs = list(pool.map(partial(output_of, agent), recorded))
+    found = [
+        agent.call("GET", f"/v1/executions/{quote(one['job_name'])}/{one['id']}") | {"output": output}
+        for one, output in zip(recorded, outputs, strict=True)
+    ]
+    assert known_part(found, recorded) == recorded
+
+
 def recorded_export(unpacked: Path) -> Any:
     """The response to `/v1/export` that the archive records. Up to 0.8.0, its file is `jobs.json`."""
     file = unpacked / "export.json"
     return json.loads((file if file.exists() else unpacked / "jobs.json").read_bytes())
 
 
-def export_as_in(release: Release, agent: UpgradedAgent) -> Any:
+def export_without_lines(agent: UpgradedAgent) -> Any:
     """The response to `/v1/export`. Exactly the imported jobs must have the mark of a crontab line, which is removed
     for the releases that exported none."""
     jobs, imported = agent.call("GET", "/v1/export"), agent.call("GET", "/v1/export?source=crontab")
-    for job in [job for job in jobs if job in imported and release.protocol < R_098D0A8A.protocol]:
+    for job in [job for job in jobs if job in imported and agent.release.protocol < R_098D0A8A.protocol]:
         del job["metadata"][CRONTAB_LINE]
         if not job["metadata"]:
             del job["metadata"]
