@@ -1,5 +1,6 @@
-"""Prints the result of .ci/run: the time of each lane, the slowest tests and all failures. Exits with 1 on a failure.
+"""Prints the result of .ci/run: the slowest tests, the share of each lane and all failures.
 
+Exits with 1 on a failure.
 The first argument is a directory with JUnit reports and the file `steps`, whose lines are
 `LANE NAME EXIT_CODE SECONDS`. The others name the reports that must be there, each with at least one test.
 A skipped test is a failure unless it ran in another report.
@@ -17,6 +18,9 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 SLOWEST = 15
+
+STEPS_MAX = 6
+"""How many of the longest steps of a lane are shown."""
 
 DEFAULT_UNIT_TESTS = "default-unit"
 """The report of the unit tests that a plain `scripts/test` runs."""
@@ -69,12 +73,22 @@ def print_slowest(title: str, durations: list[tuple[float, str]]) -> None:
         print(f"{duration:6.1f} s  {test}")
 
 
+def print_lanes(steps: dict[str, Counter[str]]) -> None:
+    """Print the seconds of each lane, its share of the total, and its steps."""
+    total = sum(seconds.total() for lane, seconds in steps.items() if lane != BACKGROUND)
+    print(f"== lanes: {total} s")
+    for lane, seconds in steps.items():
+        share = "" if lane == BACKGROUND else f"{seconds.total() / max(total, 1):.0%}"
+        names = ", ".join(f"{name} {took}" for name, took in seconds.most_common(STEPS_MAX))
+        print(f"{seconds.total():6} s  {share:>4}  {lane}: {names}")
+
+
 def main(out: Path, expected: list[str]) -> int:
     """Print the summary, and return the exit code."""
     failures: list[str] = []
-    lanes: Counter[str] = Counter()
+    lanes: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for lane, name, code, seconds in map(str.split, (out / "steps").read_text().splitlines()):
-        lanes[lane] += int(seconds)
+        lanes[lane][name] += int(seconds)
         if code != "0":
             how = "timed out" if code == TIMEOUT_EXIT_CODE else f"exit code {code}"
             failures.append(f"step {name}: {how}, see {out / name}.log")
@@ -94,8 +108,7 @@ def main(out: Path, expected: list[str]) -> int:
     print_expensive_defaults(out)
     print_slowest("slowest tests", durations)
     print("== tests:", ", ".join(f"{name} {count}" for name, count in counts.items()))
-    total = lanes.total() - lanes[BACKGROUND]
-    print("== seconds:", ", ".join(f"{lane} {took}" for lane, took in lanes.items()), f"(total {total})")
+    print_lanes(lanes)
     print(f"== failures: {len(failures)}" if failures else "== passed", *failures, sep="\n")
     return 1 if failures else 0
 

@@ -45,7 +45,8 @@ def summary(out, steps, *selection):
 def test_the_summary_passes_if_all_steps_pass(tmp_path):
     code, printed = summary(tmp_path, "setup check 0 5\ncpu it 0 7\ncpu seeds 0 1\n", "-k", "good")
     assert code == 0
-    assert printed.endswith("test_it::test_good\n== tests: it 1\n== seconds: setup 5, cpu 8 (total 13)\n== passed\n")
+    lanes = "== lanes: 13 s\n     5 s   38%  setup: check 5\n     8 s   62%  cpu: it 7, seeds 1\n"
+    assert printed.endswith(f"test_it::test_good\n== tests: it 1\n{lanes}== passed\n")
 
 
 def test_a_skipped_test_fails_the_run(tmp_path):
@@ -87,7 +88,8 @@ def test_a_skipped_test_counts_as_a_failure_until_it_has_run_in_another_suite(tm
     skipped = subprocess.check_output([sys.executable, SUMMARY, "--skipped", tmp_path], text=True).splitlines()
     assert skipped == ["tests/test_root.py::TestMounts::test_tmpfs", "tests/test_root.py::test_users"]
     assert "== failures: 1\n" in run("root", *skipped, "-k", "not nobody", ROOT="yes")
-    assert run("root", *skipped, ROOT="yes").endswith("== seconds: quick 7, meanwhile 5 (total 7)\n== passed\n")
+    lanes = "== lanes: 7 s\n     7 s  100%  quick: user 7\n     5 s        meanwhile: check 5\n"
+    assert run("root", *skipped, ROOT="yes").endswith(f"{lanes}== passed\n")
 
 
 def test_an_expensive_function_is_listed_only_if_it_is_in_the_default(tmp_path):
