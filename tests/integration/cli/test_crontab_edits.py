@@ -30,7 +30,7 @@ def import_(machine, *options):
 
 
 def jobs(machine):
-    return {job["name"]: job for job in data(machine.run("ls", "--json"))}
+    return {job["name"]: job for job in data(machine.run("ls", "--json")) if job["name"] != "bench_job"}
 
 
 def states(machine):
