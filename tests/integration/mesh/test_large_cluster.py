@@ -14,22 +14,31 @@ from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.formats.api_constants import TAIL_OF
 from meshcron.runtime.peers.mesh import CROWD_MEMBERS
 from tests.integration.agent.real_agent import reserved_ports, wait_for
+from tests.integration.mesh import small_crowd
 from tests.integration.mesh.commands import cli
-from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
+from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster
 from tests.unit.api.api_client import HttpResponse
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]  # its agents would starve those of other tests
+pytestmark = pytest.mark.slow
 
 WAIT_SECONDS = 120.0
 """The timeout of each wait. On a busy machine, 17 interpreters need much of it to start."""
 
 
-@pytest.fixture
-def room(directory: Path) -> Iterator[RealCluster]:
-    """A server and 16 workers. They use `--join`, which takes less CPU time than mDNS."""
-    cluster = RealCluster(directory, ["server", *(f"pc{number:02}" for number in range(1, CROWD_MEMBERS + 1))])
+@pytest.fixture(
+    params=[
+        pytest.param((small_crowd.__name__, small_crowd.CROWD_MEMBERS), id="lower threshold"),
+        # In the timed lane, because so many agents would starve those of other tests.
+        pytest.param((SHORT_TIMERS, CROWD_MEMBERS), id="real", marks=[pytest.mark.nightly, pytest.mark.timed]),
+    ]
+)
+def room(directory: Path, request: pytest.FixtureRequest) -> Iterator[RealCluster]:
+    """A server, and the fewest workers of a large cluster. They use `--join`, which takes less CPU time than mDNS."""
+    module, workers = request.param
+    cluster = RealCluster(directory, ["server", *(f"pc{number:02}" for number in range(1, workers + 1))])
     server, *pcs = cluster.agents
     for agent in cluster.agents:
+        agent.module = module
         agent.flags += ("--no-mdns", *reserved_ports())
     gate_port = server.flags[server.flags.index("--gate-port") + 1]
     for pc in pcs:
@@ -107,8 +116,8 @@ def test_forwarded_requests_outputs_and_the_doctor_work_in_a_large_cluster(
         assert output == f"{writer.name}\n".encode() + b"x" * OUTPUT_TAIL_BYTES
 
     monkeypatch.setenv("MESHCRON_NO_MDNS", "true")
-    all_open = "all ports are open to and from 16 other machines"
+    all_open = f"all ports are open to and from {len(pcs)} other machines"
     wait_for(lambda: (doctor(server) or {}).get("ports") == all_open, "the doctor on the server", WAIT_SECONDS)
     for pc in (pcs[0], pcs[-1]):  # a worker cannot check the connections from other workers
         passed = wait_for(partial(doctor, pc), f"the doctor on {pc.name}", WAIT_SECONDS)
-        assert passed["quorum"].startswith("17 of 17 machines online, the leader is server")
+        assert passed["quorum"].startswith(f"{len(pcs) + 1} of {len(pcs) + 1} machines online, the leader is server")
