@@ -1,4 +1,4 @@
-"""Selects parts of the quick tests for `scripts/test`. `conftest.py` loads this plugin."""
+"""Selects parts of the tests for `scripts/test` and CI. `conftest.py` loads this plugin."""
 
 from __future__ import annotations
 
@@ -11,6 +11,11 @@ _LINES = Path(__file__).with_name("main_features.txt").read_text(encoding="utf-8
 
 MAIN_FEATURES = tuple(line for line in _LINES if line.startswith("tests/"))
 """The files and functions outside `tests/unit` that belong to the default selection."""
+
+
+def nightly(*cases):
+    """Parameters that only repeat those of CI, for `parametrize`. A tuple holds the arguments of one case."""
+    return [pytest.param(*case if isinstance(case, tuple) else [case], marks=pytest.mark.nightly) for case in cases]
 
 
 def pytest_addoption(parser):

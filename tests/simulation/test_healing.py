@@ -13,7 +13,8 @@ from tests.simulation.outcomes.playing import play
 from tests.simulation.outcomes.story import parse
 from tests.simulation.replay import replayed
 
-SEEDS = range(40)
+SEEDS = range(22)
+"""The nightly workflow plays more."""
 
 OVERRUN = """
 machine m1 role=web

@@ -32,18 +32,15 @@ ROOT = Path(__file__).parents[2]
 STORIES = Path(__file__).parent / "outcomes" / "stories"
 STORED = sorted(STORIES.iterdir())
 
-SEEDS = 140
+SEEDS = 60
+"""The nightly workflow plays more."""
+
 QUICK_SEEDS = 4
 """The others have the marker `slow`."""
 
-SINGLE_SEEDS = range(0, 400, 4)
-"""The stories on one machine are cheap, so CI plays more of them."""
-
-CI_SEEDS = sorted({*range(SEEDS), *SINGLE_SEEDS})
-
 
 @pytest.mark.parametrize(
-    "seed", [pytest.param(one, marks=[pytest.mark.slow] * (one >= QUICK_SEEDS)) for one in CI_SEEDS]
+    "seed", [pytest.param(one, marks=[pytest.mark.slow] * (one >= QUICK_SEEDS)) for one in range(SEEDS)]
 )
 def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
     with replayed(seed, f"scripts/seeds --stories 1 {seed}"):

@@ -10,7 +10,7 @@ from meshcron.domain import commands
 from tests.simulation.guide_home import DAY_S, HOUR_S, IDLE_AFTER_S, JOBS, GuideHome, scaled_times
 from tests.simulation.scenes import ask
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.nightly
 
 DAYS = 60
 WEEKEND = (6, 7)

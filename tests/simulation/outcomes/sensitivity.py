@@ -15,12 +15,12 @@ from tests.simulation.outcomes.generator import story_of
 from tests.simulation.outcomes.mistakes import MISTAKES
 from tests.simulation.outcomes.seeds import violations
 from tests.simulation.outcomes.story import parse
-from tests.simulation.test_outcomes import CI_SEEDS, ROOT, STORED
+from tests.simulation.test_outcomes import ROOT, SEEDS, STORED
 
 
 def print_first_violation() -> None:
     """Play the stories until one fails, by the check or by an invariant of the simulator."""
-    stories = {path.stem: parse(path.read_text()) for path in STORED} | {seed: story_of(seed) for seed in CI_SEEDS}
+    stories = {path.stem: parse(path.read_text()) for path in STORED} | {seed: story_of(seed) for seed in range(SEEDS)}
     for name, story in stories.items():
         if found := violations(story):
             print(f"story {name}: {found[0]}")
