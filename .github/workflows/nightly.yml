@@ -27,7 +27,7 @@ jobs:
         with:
           init-shell: none
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run quick cpu agents timed nightly # installs the other packages
+      - run: .ci/run --nightly # installs the other packages
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

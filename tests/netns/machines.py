@@ -18,7 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from meshcron.runtime.credentials import new_key
 from tests import internal_errors
 from tests.etcd import Etcd
-from tests.integration.agent.real_agent import environment, wait_for
+from tests.integration.agent.real_agent import START_SECONDS, environment, wait_for
 from tests.integration.mesh.real_cluster import ETCD_MEMBERS
 from tests.ledgers import EMBEDDED, ETCD
 from tests.netns.network import Network, connection
@@ -131,7 +131,8 @@ class Machine:
 
     def wait(self) -> None:
         """Wait until the agent has started and written agent.json."""
-        wait_for(lambda: not self.running or (self.directory / "agent.json").exists(), f"the start of {self.name}")
+        record = self.directory / "agent.json"
+        wait_for(lambda: not self.running or record.exists(), f"the start of {self.name}", START_SECONDS)
         assert self.running, self.log
 
     def kill(self) -> None:

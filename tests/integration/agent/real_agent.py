@@ -23,6 +23,9 @@ ROOT = Path(__file__).parents[3]
 READY_SECONDS = 20.0
 """How long to wait for an agent. It normally responds within 1 s, but the test machine may be busy."""
 
+START_SECONDS = 60.0
+"""How long to wait for a start. It needs under a second of CPU time, but parallel tests may start 30 agents at once."""
+
 LOOPBACK = (
     *("--name", "one", "--http", "127.0.0.1:0", "--bind", "127.0.0.1", "--no-mdns"),
     *("--gate-port", "0", "--mesh-port", "0", "--pub-port", "0"),
@@ -154,7 +157,8 @@ class RealAgent:
 
     def start(self, *flags: str, **variables: str) -> None:
         """Start the agent and wait until it is listening."""
-        (self.directory / "agent.json").unlink(missing_ok=True)
+        record = self.directory / "agent.json"
+        record.unlink(missing_ok=True)
         args = ["up", "--data-dir", str(self.directory), *LOOPBACK, *reserved_ports(), *self.flags, *flags]
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
@@ -164,7 +168,7 @@ class RealAgent:
                 stderr=log,
             )
         try:
-            wait_for(lambda: not self.running or (self.directory / "agent.json").exists(), "the agent's start")
+            wait_for(lambda: not self.running or record.exists(), "the agent's start", START_SECONDS)
         except BaseException:
             self.kill()  # a fixture that fails here has no teardown
             raise

@@ -28,7 +28,7 @@ from tests.checker import (
     now_us,
 )
 from tests.etcd import Etcd
-from tests.integration.agent.real_agent import READY_SECONDS, RealAgent, environment, meshcron, reserved_ports, wait_for
+from tests.integration.agent.real_agent import START_SECONDS, RealAgent, environment, meshcron, reserved_ports, wait_for
 from tests.ledgers import EMBEDDED, ETCD
 
 SHORT_TIMERS = "tests.short_timers"
@@ -73,7 +73,7 @@ class MeshAgent(RealAgent):
         self.spawn(*flags, **variables)
         self.wait()
 
-    def wait(self, seconds: float = READY_SECONDS) -> None:
+    def wait(self, seconds: float = START_SECONDS) -> None:
         """Wait until the agent is listening."""
         record = self.directory / "agent.json"
         wait_for(lambda: not self.running or record.exists(), f"the start of {self.name}", seconds)
