@@ -60,6 +60,7 @@ def test_the_jobs_rounds_and_open_runs_of_0_9_0_continue_after_an_upgrade(tmp_pa
 
 
 @pytest.mark.expects_internal_error
+@pytest.mark.nightly
 def test_the_job_that_0_9_0_has_suspended_resumes_only_when_its_time_zone_is_installed(tmp_path: Path) -> None:
     with stopped_agents(R_07EB1C5E, tmp_path, "data") as [voter]:
 

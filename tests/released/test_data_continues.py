@@ -87,6 +87,7 @@ def test_jobs_without_health_records_get_them_from_their_history(release: Releas
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_waiting_runs_monitors_and_job_tokens_work_after_an_upgrade(tmp_path_factory: pytest.TempPathFactory) -> None:
     """The old release leaves two waiting runs, an unfinished run of a monitor, and a token that is limited to one job.
     After the upgrade, all three runs can finish, and the token still starts only its job."""

@@ -1,6 +1,7 @@
 """A server is upgraded while a worker of the last release is off. The worker is not locked out.
 
-The upgrade is to `tests.next_build`, whose protocol is always newer than that of the release.
+The upgrade is to `tests.next_build`, whose protocol is always newer than that of the release. CI has these cases
+in `simulation/test_offline_upgrades.py` and `integration/notify/test_setup.py`, without the release.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from tests.ledgers import EMBEDDED, ETCD
 from tests.next_build import NEXT
 from tests.released.releases import LAST_RELEASE, OldAgent
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 
 WORKER = ("--voter", "never", "--sometimes-offline")
 
@@ -116,7 +117,6 @@ def test_the_offline_worker_holds_the_protocol_back_and_is_refused_only_after_it
     assert version_warnings(server) == []
 
 
-@pytest.mark.nightly
 def test_a_worker_that_never_returns_holds_the_protocol_back_until_it_is_removed(home: RealCluster) -> None:
     """Meanwhile a token can be revoked, and the cluster key can be rotated."""
     server = home["server"]
