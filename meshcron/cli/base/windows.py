@@ -24,7 +24,7 @@ def prepare() -> None:
 def _write_utf_8() -> None:
     """Use UTF-8 for files and pipes, unless PYTHONIOENCODING names another encoding.
 
-    The default is a legacy code page. It lacks most characters, and a job's output between our lines is UTF-8 anyway.
+    PYTHONUTF8=0 selects a legacy code page, which lacks most characters. A job's output is UTF-8 anyway.
     """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not os.environ.get("PYTHONIOENCODING"):
