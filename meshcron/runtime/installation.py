@@ -47,7 +47,8 @@ class _ImportGuard(Loader):
     """A finder that claims the modules of another version, and then refuses to load them."""
 
     def __init__(self) -> None:
-        self._libraries = list(Path(msgspec.__file__).parents[1].glob("*.dist-info"))  # the names have the versions
+        installed = Path(msgspec.__file__).parents[1].glob("*.dist-info")  # the names have the versions
+        self._libraries = [path for path in installed if not path.name.startswith("meshcron-")]
         self._unloaded: dict[str, Sources] = {}
         for directory, directories, names in PACKAGE.walk():
             directories[:] = set(directories) - {"__pycache__", "cli"}  # no part of the agent imports cli

@@ -8,10 +8,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from meshcron.domain.model import OPEN_STATUSES
 from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
+from tests.integration.notify.loopback import Hook
 from tests.ports import HERE, free_ports
 
 REFUSAL = "the installed files have changed since the agent started (restart the agent)"
@@ -29,7 +31,9 @@ def install(package: Path) -> None:
 @pytest.fixture
 def agent(tmp_path: Path) -> Iterator[RealAgent]:
     install(tmp_path / "site/meshcron")
-    real = RealAgent(tmp_path / "data")
+    (tmp_path / "site/msgspec").symlink_to(Path(msgspec.__file__).parent)  # the agent expects its libraries beside it
+    (tmp_path / "site/library-1.0.dist-info").mkdir()
+    real = RealAgent(tmp_path / "data", "--notify-local", HERE)
     real.start(PYTHONPATH=str(tmp_path / "site"), PYTHONSAFEPATH="1")
     yield real
     assert real.stop() == 0
@@ -74,4 +78,19 @@ def test_an_agent_uses_what_it_has_loaded_and_refuses_the_rest(agent: RealAgent,
         response = agent.client(*request)
         assert (response.status, response.error["code"]) == (503, "restart_needed")
     assert REFUSAL in agent.client("POST", "/v1/notify/chat/test", {}).body.decode()
+    assert "Traceback" not in agent.log
+
+
+def test_an_agent_that_has_served_nothing_yet_works_after_an_upgrade_of_a_library(agent, tmp_path):
+    """Libraries import some of their modules at their first use, such as Tornado for its first connection."""
+    (tmp_path / "site/library-1.0.dist-info").rename(tmp_path / "site/library-2.0.dist-info")
+
+    agent.call("PUT", "/v1/secrets/PASSWORD", {"value": "correct horse"})
+    with Hook() as webhook:
+        agent.call("PUT", "/v1/notify/chat", {"kind": "webhook", "to": webhook.url})
+        agent.add("fails", "false", "* * * * * *", timezone="Europe/Berlin", secrets={"PASSWORD": "variable"})
+        wait_for(lambda: webhook.requests, "the alert")
+    assert agent.executions("fails")[0]["exit_code"] == 1
+    assert [agent.client("GET", path).status for path in ("/ui", "/metrics", "/v1/backup")] == [200] * 3
+    assert agent.client("GET", "/ui/jobs/fails/edit").status == 503
     assert "Traceback" not in agent.log

@@ -22,6 +22,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The packages of an agent that has not imported `late_library` and `this`, a standard module."""
     (tmp_path / "late_library.py").touch()
     (tmp_path / "late_library-1.0.dist-info").mkdir()
+    (tmp_path / "meshcron-1.0.dist-info").mkdir()
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(msgspec, "__file__", str(tmp_path / "msgspec/__init__.py"))
     with installation.guarded_imports():
@@ -30,7 +31,8 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         sys.modules.pop(name, None)
 
 
-def test_an_added_library_refuses_nothing(site: Path) -> None:
+def test_an_added_library_and_an_upgrade_of_meshcron_alone_refuse_no_library(site: Path) -> None:
+    (site / "meshcron-1.0.dist-info").rename(site / "meshcron-2.0.dist-info")
     (site / "apprise-2.0.dist-info").mkdir()
     assert importlib.import_module("late_library")
 
