@@ -25,7 +25,7 @@ def test_the_cli_refuses_a_job_option_that_an_older_agent_would_ignore(
     setting. The CLI of the next build sends nothing, and says which machine needs an upgrade."""
     later = [replace(field, is_new=is_new) if field.key == "pause_after" else field for field in FIELDS]
     monkeypatch.setattr(job_options, "FIELDS", later)
-    monkeypatch.setattr("meshcron.formats.protocol.PROTOCOL", OLDEST + 1)
+    monkeypatch.setattr("meshcron.cli.base.options.PROTOCOL", OLDEST + 1)
     agent.jobs["old"] = make_job("old")
     agent.will_respond("GET", "/v1/", Reply(200, make_overview("nas", OLDEST + is_upgraded)))
     result = cli(*command, "--pause-after", "3", "--", "true")
