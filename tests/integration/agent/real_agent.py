@@ -24,7 +24,7 @@ READY_SECONDS = 20.0
 """How long to wait for an agent. It normally responds within 1 s, but the test machine may be busy."""
 
 START_SECONDS = 60.0
-"""How long to wait for a start. It needs under a second of CPU time, but parallel tests may start 30 agents at once."""
+"""How long to wait for a start or a command. It needs a second of CPU time, but parallel tests may start 30 at once."""
 
 LOOPBACK = (
     *("--name", "one", "--http", "127.0.0.1:0", "--bind", "127.0.0.1", "--no-mdns"),
@@ -72,7 +72,7 @@ def meshcron(*args: str | Path, stdin: str | None = None, **variables: str) -> s
         capture_output=True,
         text=True,
         check=False,
-        timeout=READY_SECONDS,
+        timeout=START_SECONDS,
     )
 
 

@@ -14,7 +14,15 @@ from typing import Any
 
 import pytest
 
-from tests.integration.agent.real_agent import LOOPBACK, READY_SECONDS, RealAgent, environment, refusal, wait_for
+from tests.integration.agent.real_agent import (
+    LOOPBACK,
+    READY_SECONDS,
+    START_SECONDS,
+    RealAgent,
+    environment,
+    refusal,
+    wait_for,
+)
 from tests.terminals import drain
 
 NEXT_STEPS = ("meshcron ui", "meshcron token netrc", "--http")
@@ -89,7 +97,9 @@ def test_sighup_during_startup_is_deferred_until_the_agent_can_reload(stopped: R
     assert not stopped.directory.exists()
     process.send_signal(signal.SIGHUP)
     wait_for(lambda: not stopped.running or "the configuration was reloaded" in stopped.log, "it reads again")
-    wait_for(lambda: not stopped.running or (stopped.directory / "agent.json").exists(), "the agent's start")
+    wait_for(
+        lambda: not stopped.running or (stopped.directory / "agent.json").exists(), "the agent's start", START_SECONDS
+    )
     assert stopped.running
 
 
@@ -136,7 +146,7 @@ def launch(agent: RealAgent, *before: str, stdout: int | None = None) -> None:
     ]
     with agent.directory.with_suffix(".log").open("ab") as log:
         agent.process = subprocess.Popen(args, env=environment(), stdout=stdout or log, stderr=log)
-    wait_for(lambda: not agent.running or (agent.directory / "agent.json").exists(), "the agent's start")
+    wait_for(lambda: not agent.running or (agent.directory / "agent.json").exists(), "the agent's start", START_SECONDS)
     assert agent.running, agent.log
 
 
@@ -221,7 +231,7 @@ def test_an_agent_keeps_working_when_its_log_is_unwritable(stopped: RealAgent) -
         stopped.process = subprocess.Popen(
             [sys.executable, "-m", "meshcron", *args], env=environment(), stdout=subprocess.DEVNULL, stderr=full
         )
-    wait_for((stopped.directory / "agent.json").exists, "the agent's start")
+    wait_for((stopped.directory / "agent.json").exists, "the agent's start", START_SECONDS)
     configure(stopped, 'tag = ["role=db"]\n')
     stopped.process.send_signal(signal.SIGHUP)
     wait_for(lambda: stopped.call("GET", "/v1/members")[0]["Tags"] == {"role": "db"}, "the new tags")

@@ -15,10 +15,7 @@ from typing import Any
 import pytest
 
 from tests import internal_errors
-from tests.integration.agent.real_agent import reserved_ports
-
-START_SECONDS = 20.0
-"""The timeout of each wait. An agent responds within 1 s, but the test machine may be busy."""
+from tests.integration.agent.real_agent import START_SECONDS, reserved_ports
 
 ROOT = Path(__file__).parents[3]
 
@@ -42,7 +39,7 @@ def cli(directory: Path) -> Cli:
     """Runs a command, such as `cli("ls")`, in its own process. The command finds the agent through the
     data directory."""
 
-    def run(*args: str, seconds: float = 30.0, **env: str) -> subprocess.CompletedProcess[str]:
+    def run(*args: str, seconds: float = START_SECONDS, **env: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [sys.executable, "-m", "meshcron", *args],
             env=environment(directory) | env,

@@ -18,7 +18,7 @@ from meshcron.store.files.wal import scan
 from meshcron.store.store import HARD_STATE
 from tests.integration.agent import disk_failpoint
 from tests.integration.agent.disks import FRAME_BYTES, MIB, WAL_HEADER_BYTES, Disk, flip
-from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
+from tests.integration.agent.real_agent import START_SECONDS, contents, meshcron, refusal, wait_for
 from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch
 
 DISK_BYTES = 40 * MIB
@@ -195,7 +195,9 @@ def test_25_a_follower_with_a_truncated_wal_is_refused_or_rejoins_safely(cluster
         wal.write_bytes(original[: max(0, size)])
         files = contents(torn.directory)
         torn.spawn()
-        wait_for(lambda: not torn.running or (torn.directory / "agent.json").exists(), "a start or a refusal")
+        wait_for(
+            lambda: not torn.running or (torn.directory / "agent.json").exists(), "a start or a refusal", START_SECONDS
+        )
         if torn.running:
             break
         refused += 1
