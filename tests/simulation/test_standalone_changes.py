@@ -11,7 +11,7 @@ from meshcron.core import events
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Job, Resource, Status, StoredSecret
-from meshcron.domain.reasons import ALREADY_RUN, NO_MATCH
+from meshcron.domain.reasons import ALREADY_RUN, MISSED, NO_MATCH
 from meshcron.domain.standalone import Counts
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem, Standing
@@ -486,3 +486,31 @@ def test_moving_a_standalone_job_repeats_no_tick_when_the_leader_clock_is_behind
     site.voter.turn_clock(3 * DAY_US)
     site.run(50)
     assert [one for one in site.ticks(uid) if one >= tick] == [tick, tick + 60]
+
+
+def test_ticks_that_a_holder_has_missed_before_an_edit_of_the_schedule_are_not_caught_up() -> None:
+    """The holder still waits for the cluster after a power cut when it gets the new schedule."""
+    site = Site()
+    uid = site.add(schedule=every(30), catch_up="all")
+    missed = site.run_to(5, of=30) + 30
+    site.worker.crash()
+    site.run(30)
+    site.edit(uid, schedule="20 * * * * *")
+    site.power_cycle(1)
+    site.run(8)
+    assert missed not in site.ticks(uid)
+    [skipped] = site.records(uid, Status.SKIPPED)
+    assert (skipped.scheduled_wall_us, skipped.reason) == (missed * SECOND_US, MISSED)
+
+
+def test_the_old_success_of_a_run_that_was_lost_starts_its_child_once() -> None:
+    site = Site()
+    site.lasts = 3
+    uid = site.add(schedule="0 */5 * * * *", start_deadline_us=10 * SECOND_US)
+    child = put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.run_to(1, of=300)
+    site.cut_off(40)
+    assert [record.status for record in site.records(uid)] == [Status.LOST]
+    site.heal(8)
+    assert [record.status for record in site.records(uid)] == [Status.SUCCESS]
+    assert len(site.ticks(child)) == 1

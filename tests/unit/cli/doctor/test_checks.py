@@ -248,6 +248,13 @@ def test_doctor_warns_of_unavailable_features_only_if_protocol_versions_differ(p
     assert (finding.status, "unavailable" in finding.remedy) == (status, status == "warning")
 
 
+def test_doctor_names_the_machine_that_holds_back_an_upgrade():
+    report = replace(with_peer(version="0.9.0"), version="0.10.0", held_back="two is older", held_back_remedy="upgrade")
+    [finding] = cluster.check_versions(report, None)
+    message = "two is older. Versions: 0.9.0 on two; 0.10.0 on one"
+    assert (finding.status, finding.message, finding.remedy) == ("warning", message, "upgrade")
+
+
 def test_doctor_warns_if_one_more_voter_failure_would_lose_the_majority():
     voters = (OWN, replace(PEER, voter=True), replace(PEER, name="three", voter=True, online=False))
     [finding] = cluster.check_quorum(replace(ALONE, machines=voters), has_other_problem=False)

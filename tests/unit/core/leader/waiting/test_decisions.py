@@ -83,6 +83,18 @@ def test_a_waiting_run_starts_once_when_its_machine_comes_back_online() -> None:
     assert leader.decide(111) == []
 
 
+@pytest.mark.parametrize(("has_failed", "targets", "down"), [(False, (2,), ()), (True, (), (2,))])
+def test_a_named_member_that_the_leader_has_not_heard_gets_its_run_or_counts_as_offline(has_failed, targets, down):
+    leader = Leader()
+    first, unheard, third = leader.candidates
+    leader.intents.candidates = [first, third]
+    leader.intents.failed = frozenset([unheard.node_id] * has_failed)
+    [job] = leader.book.state.jobs.values()
+    times = {"tick_wall_us": second(100), "due_cluster_us": second(100)}
+    intent = leader.intents.build(job, leader.now(100), trigger="manual", target_ids=[unheard.node_id], **times)
+    assert (intent.targets, intent.down, intent.reason) == (targets, down, "")
+
+
 def test_a_run_that_its_machine_keeps_declining_is_offered_with_growing_delays() -> None:
     leader = Leader()
     leader.intents.candidates = leader.candidates
