@@ -120,6 +120,7 @@ def purpose_of(path: str) -> str:
     return "outside a response" if path in OUTSIDE_RESPONSES else "read"
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize("purpose", BOUNDARIES_MAX)
 def test_few_places_contain_an_error(purpose: str) -> None:
     places = [f"{path}:{node.lineno}" for path, node in nodes() if boundary_name(node) and purpose_of(path) == purpose]

@@ -200,6 +200,7 @@ def samples(request, cli, agent, tmp_path):
     return read, results
 
 
+@pytest.mark.expensive
 def test_a_byte_order_mark_crlf_and_utf_16_make_no_difference(samples):
     read, results = samples
     for text, result in results.items():
@@ -210,6 +211,7 @@ def test_a_byte_order_mark_crlf_and_utf_16_make_no_difference(samples):
             assert read(f"\ufeff{windows_text}".encode(encoding)) == result, (encoding, text)
 
 
+@pytest.mark.expensive
 def test_another_encoding_gives_the_same_result_or_an_error_that_names_utf_8(samples):
     read, results = samples
     for text, result in results.items():

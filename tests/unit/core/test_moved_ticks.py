@@ -51,6 +51,7 @@ def runs(lab: Lab) -> list[tuple[int, str]]:
     return [((record.scheduled_wall_us - second(0)) // 10**6, record.env[LOGICAL_TIME][11:16]) for record in records]
 
 
+@pytest.mark.expensive
 @by_leader_and_machine
 @pytest.mark.parametrize("at", [60.2, 65])
 @pytest.mark.parametrize("then", [{}, {"command": "other"}, {"jitter": JITTER - SECOND_US}])
@@ -75,6 +76,7 @@ def test_a_job_that_is_enabled_within_its_new_delay_does_not_repeat_its_run(stan
     assert runs(lab) == [(60, "08:01")]
 
 
+@pytest.mark.expensive
 @by_leader_and_machine
 @pytest.mark.parametrize(
     "fields",
@@ -130,6 +132,7 @@ def set_offset(monkeypatch) -> Iterator[Callable[[int], None]]:
     forget()
 
 
+@pytest.mark.expensive
 @by_leader_and_machine
 @pytest.mark.parametrize(
     ("restart", "minutes", "due"),

@@ -36,6 +36,7 @@ def test_the_warning_begins_in_the_last_tenth_of_the_lifetime_and_at_most_30_day
     assert " expires on " in served.expiry_warning(first_us).message
 
 
+@pytest.mark.expensive
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 @pytest.mark.parametrize("is_rsa", [False, True])
 def test_the_pin_is_the_hash_of_the_public_key_that_openssl_reads(tmp_path: Path, is_rsa: bool) -> None:

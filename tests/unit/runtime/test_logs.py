@@ -139,6 +139,7 @@ def test_the_configured_level_filters_later_log_calls() -> None:
     assert not structlog.get_logger().is_enabled_for(30)
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_a_traceback_shows_no_variables(form):
     """Variables may hold secrets, and structlog prints them by default if the package rich is installed."""

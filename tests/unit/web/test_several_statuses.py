@@ -37,6 +37,7 @@ STEPS: dict[str, Callable[[FakeCluster, Browser], object]] = {
 }
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize(
     ("steps", "statuses", "row"),
     [

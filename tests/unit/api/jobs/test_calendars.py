@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from meshcron.runtime.calendars.reader import NOT_UTF_8
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -19,6 +21,7 @@ def test_calendar_is_stored_listed_with_its_jobs_and_deleted(admin: Client, clus
     assert admin("GET", "/v1/calendars/holidays").status == 404
 
 
+@pytest.mark.expensive
 def test_invalid_or_oversized_calendar_is_rejected(admin: Client, cluster: FakeCluster) -> None:
     """The error for an invalid calendar names the line. An oversized calendar gets 413."""
     refused = admin("PUT", "/v1/calendars/holidays", {"text": "2026-12-25\nsoon"})

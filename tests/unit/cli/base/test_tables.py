@@ -110,6 +110,7 @@ def test_history_wraps_and_hides_columns_to_fit_80_columns(terminal, cluster):
     ]
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize(
     ("difference", "titles", "footer"),
     [
@@ -151,6 +152,7 @@ def test_history_shows_the_signal_that_killed_a_run(terminal, cluster):
     assert "killed by signal 9" in terminal(80, "history")
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize("command", ["ls", "history", "members", "secret ls", "token ls", "tag web1"])
 def test_user_supplied_text_cannot_overflow_a_table_or_send_terminal_control_codes(terminal, cluster, command):
     text = f"{WIDE}{HOSTILE}{'長' * 50}"

@@ -313,6 +313,7 @@ def test_a_stopped_standalone_job_stays_stopped_after_an_edit_that_repairs_nothi
     assert (suspension(lab), lab.launches, notices(lab)) == (("stopped", "one", CAUSE), {}, [ALERT])
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize(
     "edits",
     [

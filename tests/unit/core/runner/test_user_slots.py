@@ -142,6 +142,7 @@ def test_a_slot_counts_for_the_user_who_took_it_after_the_job_gets_another_user(
     assert machine.starts[7:] == ["anna.sync-0008"]
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize("seed", range(10))
 def test_the_earliest_run_that_is_not_blocked_starts_first(seed: int) -> None:
     """Random orders, stops and exits start the same runs as a model that scans its whole queue."""

@@ -70,6 +70,7 @@ def test_base64_shows_at_most_a_few_bits_of_a_password(password: str, user: str,
         assert len(tail.rstrip(b"=")) * 6 < (len(after) + 2) * 8
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize("locale", ["C", "C.UTF-8"])
 @pytest.mark.parametrize(
     ("shell", "commands"),

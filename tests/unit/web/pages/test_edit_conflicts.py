@@ -40,6 +40,7 @@ def passed_on(admin: Browser, form: dict[str, str], url: str) -> HttpResponse:
     return admin.post(url, **form)
 
 
+@pytest.mark.expensive
 @pytest.mark.parametrize(
     ("original", "typed", "theirs", "expected"),
     [
