@@ -17,6 +17,7 @@ import pytest
 from meshcron import config
 from meshcron.cli.base import client, local
 from meshcron.cli.base.client import Client, ConnectionFailure
+from meshcron.cli.base.local import server_uids
 from tests.programs import needs
 from tests.unit.test_scripts import SCRIPTS, Handler, run
 
@@ -40,6 +41,12 @@ class Server(HTTPServer):
 
 Listen = Callable[..., Server]
 Send = Callable[..., str]
+
+
+@pytest.fixture(autouse=True)
+def real_port_owners(monkeypatch):
+    """Undo `unknown_port_owners` of conftest.py."""
+    monkeypatch.setattr(local, "server_uids", server_uids)
 
 
 @pytest.fixture
@@ -139,7 +146,7 @@ def test_closing_the_listener_does_not_hide_who_has_accepted(
     environment: dict[str, str], listen: Listen, monkeypatch: pytest.MonkeyPatch, is_replaced: bool
 ) -> None:
     """If the agent has taken the port back in the meantime, it gets the request on a new connection."""
-    listener, server_uids = socket.create_server(("127.0.0.1", 0)), local.server_uids
+    listener = socket.create_server(("127.0.0.1", 0))
     accepted: list[socket.socket] = []
     port = listener.getsockname()[1]
 
