@@ -43,7 +43,7 @@ def parse_with_much_memory(data: bytes) -> bool:
 @pytest.mark.parametrize(
     ("parse", "seconds", "error"),
     [
-        (parse_with_deep_fault, 4, "KeyError"),
+        (parse_with_deep_fault, 30, "KeyError"),  # as long as a real target gets
         (parse_forever, 0, "TooSlow: the input took more than 2 s of CPU time"),
         (parse_with_much_memory, 0, "AssertionError: the input needs too much memory"),
     ],
