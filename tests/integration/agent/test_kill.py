@@ -106,7 +106,7 @@ def both_ended(executions: list[dict[str, Any]]) -> list[dict[str, Any]]:
 def test_a_graceful_restart_of_the_agent_loses_no_tick(agent: RealAgent, tmp_path: Path) -> None:
     """On SIGTERM the agent exits with code 0. After two such restarts, every tick is recorded as a success."""
     ticks = Ticks(agent, tmp_path / "ticks")
-    ticks.begin()
+    ticks.begin(catch_up="all")  # or a slow start would skip all but the latest
     for _ in range(2):
         ticks.wait_for_more(1)
         assert agent.stop() == 0

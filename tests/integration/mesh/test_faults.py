@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests.checker import COMMAND, LATE_US, OPEN, SECOND_US, now_us, read_records, read_starts
-from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.real_agent import START_SECONDS, wait_for
 from tests.integration.mesh.failpoint import STEPS
 from tests.integration.mesh.real_cluster import (
     RUNS_MAX,
@@ -309,7 +309,7 @@ def test_38_an_agent_with_another_cluster_key_cannot_join(cluster: RealCluster, 
     gates = [arg for agent in cluster.agents for arg in ("--join", f"127.0.0.1:{agent.record['gate_port']}")]
     try:
         stranger.agents[0].spawn(*gates)
-        wait_for(lambda: not stranger.agents[0].running, "its end")
+        wait_for(lambda: not stranger.agents[0].running, "its end", START_SECONDS)
         assert "does not accept the key" in stranger.agents[0].log
         watch.wait_for_more(3)
         assert any("join requests refused: the key was wrong" in agent.log for agent in cluster.agents)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.net.keys import read_key
-from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
+from tests.integration.agent.real_agent import START_SECONDS, RealAgent, meshcron, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
 from tests.integration.notify.loopback import Hook
 from tests.unit.web.conftest import Browser
@@ -139,7 +139,7 @@ def refusal_of(directory: Path, key: Path, *flags: str) -> str:
     agent = MeshAgent(directory, key, "--no-mdns", *flags)
     agent.spawn()
     try:
-        wait_for(lambda: not agent.running, "the refusal")
+        wait_for(lambda: not agent.running, "the refusal", START_SECONDS)
     finally:
         agent.kill()
     return agent.log

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.formats.protocol import PROTOCOL
-from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.real_agent import START_SECONDS, wait_for
 from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch, three_voters
 from tests.next_build import NEXT as NEXT_BUILD
 from tests.next_build import TOO_OLD
@@ -72,7 +72,7 @@ def test_48_a_rolling_upgrade_can_be_undone_until_all_agents_are_upgraded(new_cl
     back.module = OLD
     log_size = len(back.log)
     back.spawn()
-    wait_for(lambda: not back.running, "the old version's end")
+    wait_for(lambda: not back.running, "the old version's end", START_SECONDS)
     line = f"meshcron: {TOO_OLD}: upgrade meshcron on this machine"
     assert back.log[log_size:].startswith(line)
     assert back.log[log_size:].count("\n") == 1
