@@ -13,9 +13,11 @@ MAIN_FEATURES = tuple(line for line in _LINES if line.startswith("tests/"))
 """The files and functions outside `tests/unit` that belong to the default selection."""
 
 
-def nightly(*cases):
-    """Parameters that only repeat those of CI, for `parametrize`. A tuple holds the arguments of one case."""
-    return [pytest.param(*case if isinstance(case, tuple) else [case], marks=pytest.mark.nightly) for case in cases]
+def in_ci(cases, *chosen):
+    """The cases for `parametrize`. All but the chosen ones have the marker `nightly`."""
+    cases = list(cases)
+    assert all(case in cases for case in chosen)
+    return [case if case in chosen else pytest.param(case, marks=pytest.mark.nightly) for case in cases]
 
 
 def pytest_addoption(parser):

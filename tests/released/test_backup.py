@@ -10,7 +10,6 @@ import pytest
 from meshcron.formats.protocol import OLDEST
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
-from tests.released.nightly import in_ci
 from tests.released.releases import (
     LAST_RELEASE,
     R_07EB1C5E,
@@ -39,6 +38,7 @@ from tests.released.upgraded import (
     stopped_agents,
     upgraded,
 )
+from tests.selection import in_ci
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow

@@ -21,7 +21,6 @@ from meshcron.formats.protocol import OLDEST, PROTOCOL
 from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
-from tests.released.nightly import in_ci
 from tests.released.releases import (
     R_3BABC4DC,
     R_4B78B09E,
@@ -46,6 +45,7 @@ from tests.released.upgraded import (
     stopped_agents,
     upgraded,
 )
+from tests.selection import in_ci
 
 NAS_FLAGS = [
     *("--gate-port", "9946", "--mesh-port", "9947", "--pub-port", "9948"),

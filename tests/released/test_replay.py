@@ -13,9 +13,9 @@ import pytest
 from meshcron.core.lineage import needs_old_rules
 from meshcron.domain.reasons import SEVERAL_PARENTS
 from meshcron.formats.protocol import is_outdated, protocol_of
-from tests.released.nightly import in_ci
 from tests.released.replay import Replica, recorded_logs
 from tests.released.versions import recorded_versions
+from tests.selection import in_ci
 
 each_version = pytest.mark.parametrize("version", recorded_versions())
 

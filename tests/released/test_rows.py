@@ -22,7 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import NEW_FIELDS, OLDEST, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.nightly import in_ci
+from tests.selection import in_ci
 from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog

@@ -10,7 +10,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import ledger_messages
-from tests.selection import nightly
+from tests.selection import in_ci
 from tests.simulation.cluster import Cluster
 from tests.simulation.cluster_seeds import run_and_check_seed
 from tests.simulation.host import Host
@@ -162,7 +162,7 @@ def test_a_follower_that_installs_a_snapshot_too_slowly_gets_a_second_snapshot()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [7, *nightly(15, 21)])
+@pytest.mark.parametrize("seed", in_ci([7, 15, 21], 7))
 def test_random_simulations_pass_when_a_follower_needs_a_snapshot(seed: int) -> None:
     """In these simulations, the leader discards log entries that a follower still lacks, and sends a snapshot instead.
     They guard against a past bug: the leader ignored the follower's response, and the follower never caught up."""

@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.reach import Reach
-from tests.selection import nightly
+from tests.selection import in_ci
 from tests.simulation.mutations import Mutation, failure_message, mutate
 from tests.simulation.network_seeds import run_network_seed
 from tests.simulation.replay import replayed
@@ -108,10 +108,12 @@ MUTATIONS = (
 )
 
 
-@pytest.mark.parametrize(
-    ("seed", "ledger"), [(2, "embedded"), (1, "etcd"), *nightly((6, "embedded"), (24, "etcd"), (195, "etcd"))]
-)
-def test_the_leader_reaches_every_machine_despite_firewalls_and_faults(seed, ledger):
+SEEDS = ((2, "embedded"), (1, "etcd"), (6, "embedded"), (24, "etcd"), (195, "etcd"))
+
+
+@pytest.mark.parametrize("case", in_ci(SEEDS, *SEEDS[:2]), ids=str)
+def test_the_leader_reaches_every_machine_despite_firewalls_and_faults(case):
+    seed, ledger = case
     with replayed(seed, f"scripts/seeds --networks --ledger {ledger} 1 {seed}"):
         run_network_seed(seed, on_etcd=ledger == "etcd")
 

@@ -15,7 +15,7 @@ from meshcron.domain.model import FORGET_AFTER_TAG
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SWITCHED_OFF_VOTERS
 from meshcron.domain.reasons import NAME_WAS_TAKEN
 from meshcron.formats import ledger_messages
-from tests.selection import nightly
+from tests.selection import in_ci
 from tests.simulation.mutations import Mutation, failure_message, mutate
 from tests.simulation.replay import replayed
 from tests.simulation.room_seeds import run_room_seed
@@ -37,7 +37,7 @@ def booted(servers, pcs, kind="both", **options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, 2, *nightly(*range(3, 8))])
+@pytest.mark.parametrize("seed", in_ci(range(8), 0, 1, 2))
 def test_the_cluster_is_right_while_rooms_are_off(seed):
     with replayed(seed, f"scripts/seeds --rooms 1 {seed}"):
         run_room_seed(seed)
