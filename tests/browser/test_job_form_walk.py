@@ -23,7 +23,7 @@ from tests.browser.demo_jobs import PLANS
 
 pytestmark = pytest.mark.browser
 
-SEEDS = int(os.environ.get("MESHCRON_SEEDS", "3"))
+SEEDS = int(os.environ.get("MESHCRON_SEEDS", "2"))
 FIRST = int(os.environ.get("MESHCRON_FIRST_SEED", "0"))
 
 STEPS = 12

@@ -13,6 +13,7 @@ import pytest
 from tests.integration.agent.real_agent import wait_for
 from tests.netns import without_ipv6
 from tests.netns.machines import Lan, Machine
+from tests.selection import in_ci
 from tests.stalls import Stalls
 
 pytestmark = pytest.mark.netns
@@ -160,7 +161,7 @@ def _led_by_one_of(machines: list[Machine]) -> bool:
     return len(leaders) == 1 and leaders <= {one.name for one in machines}
 
 
-@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.parametrize("setup", in_ci(SETUPS, *set(SETUPS) - {default, joined}))  # the others include these two
 def test_three_machines_form_one_cluster_in_each_network_setup(
     lan: Lan, setup: Callable[[Lan], None], stalls: Stalls
 ) -> None:

@@ -27,8 +27,8 @@ from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
 
-RANDOM_SEEDS = (range(100), range(100, 300))
-SIMULATED_SEEDS = (range(3), range(3, 12))
+RANDOM_SEEDS = (range(30), range(30, 300))
+SIMULATED_SEEDS = (range(1), range(1, 12))
 """The seeds of CI, and those of the nightly run."""
 
 PLAIN = Job(name="", schedule="")

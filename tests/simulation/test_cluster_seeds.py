@@ -12,6 +12,7 @@ import pytest
 
 import meshcron.core
 from meshcron.domain.constants import SECOND_US
+from tests.selection import in_ci
 from tests.simulation.cluster import Cluster
 from tests.simulation.cluster_seeds import (
     FIRST,
@@ -69,7 +70,7 @@ CONTAINED_ON_ETCD = (
 """The additional situations that the seeds on etcd must cover."""
 
 ETCD_SEEDS = 10
-"""How many seeds on etcd run in CI."""
+"""How many seeds on etcd run every night."""
 
 ETCD_SEEDS_MAX = 30
 """More seeds run until each fault of etcd has happened. Any change to the messages changes what a seed contains."""
@@ -84,7 +85,14 @@ def test_cluster_invariants_hold_under_random_faults(first: int) -> None:
 
 
 @pytest.mark.slow
-def test_cluster_invariants_hold_under_random_faults_on_etcd() -> None:
+@pytest.mark.parametrize("seed", range(3))
+def test_cluster_invariants_hold_under_random_faults_on_etcd(seed: int) -> None:
+    with replayed(seed, f"scripts/seeds --ledger etcd 1 {seed}"):
+        run_and_check_seed(seed, on_etcd=True)
+
+
+@pytest.mark.nightly
+def test_cluster_invariants_hold_under_every_fault_of_etcd() -> None:
     """Clusters that use etcd as their ledger are simulated with random faults, and no invariant may be violated. The
     test runs more seeds until every kind of etcd fault has occurred."""
     happened = Counter[str]()
@@ -142,9 +150,10 @@ def test_any_exception_in_a_seed_is_reported_with_the_replay_command() -> None:
 
 
 @pytest.mark.slow
-def test_cluster_invariants_hold_while_the_decisions_about_one_job_raise_errors() -> None:
+@pytest.mark.parametrize("seeds", in_ci([(0,), (2, 4)], (0,)), ids=str)
+def test_cluster_invariants_hold_while_the_decisions_about_one_job_raise_errors(seeds: tuple[int, ...]) -> None:
     contained = 0
-    for seed in (0, 2, 4):
+    for seed in seeds:
         with replayed(seed, f"scripts/seeds --errors 1 {seed}"):
             contained += run_error_seed(seed).happened["contained error"]
     assert contained

@@ -95,6 +95,7 @@ def test_a_healthy_home_sends_nothing_in_90_days(tmp_path):
     assert site.attempts == []
 
 
+@pytest.mark.nightly
 def test_a_healthy_lab_sends_nothing_in_90_days(tmp_path):
     site = Site(tmp_path, ["server"], sleepers=PCS, workers=PCS)
     put(site.world, "clean", NIGHTLY)

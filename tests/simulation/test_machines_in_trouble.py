@@ -10,6 +10,7 @@ import pytest
 from meshcron.core.members.descriptions import KEY
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
+from tests.selection import in_ci
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.network import LAN, Card
@@ -130,7 +131,7 @@ def new_addresses(world: Cluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("trouble", [power_cut, rolling_restart, sleeping_laptop, new_addresses])
+@pytest.mark.parametrize("trouble", in_ci([power_cut, rolling_restart, sleeping_laptop, new_addresses], power_cut))
 def test_every_tick_has_one_record_for_each_of_five_machines(trouble: Callable[[Cluster], None]) -> None:
     """A job runs every second on five machines while faults occur. Each tick must get exactly one record for each
     machine."""

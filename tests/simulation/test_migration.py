@@ -11,6 +11,7 @@ from meshcron.core.agent import Agent
 from meshcron.formats import entries
 from meshcron.formats.protocol import OLDEST
 from meshcron.migrations.catalog import MigratingCatalog
+from tests.selection import in_ci
 from tests.simulation.builds import install
 from tests.simulation.cluster import Cluster
 from tests.simulation.old_build import OLD, OLD_RULE, OldBuild
@@ -87,7 +88,7 @@ def cold_start(seed, *, on_etcd):
 
 
 @both_ledgers
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", in_ci(range(4), 0))
 def test_agents_that_were_killed_at_different_moments_end_with_the_same_state(seed, on_etcd):
     cold_start(seed, on_etcd=on_etcd)
 

@@ -37,7 +37,7 @@ def booted(servers, pcs, kind="both", **options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", in_ci(range(8), 0, 1, 2))
+@pytest.mark.parametrize("seed", in_ci(range(8), 0))
 def test_the_cluster_is_right_while_rooms_are_off(seed):
     with replayed(seed, f"scripts/seeds --rooms 1 {seed}"):
         run_room_seed(seed)

@@ -216,5 +216,4 @@ def package(root, checkout=CHECKOUT):
 
 if __name__ == "__main__":
     dependencies()
-    distribution_python()
     last_release()

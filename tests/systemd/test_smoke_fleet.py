@@ -1,4 +1,4 @@
-"""The files of conf/fleet and the token of docs/remote-api.md, with Debian's Ansible and haproxy. CI runs this.
+"""The files of conf/fleet and the token of docs/remote-api.md, with Debian's Ansible and haproxy. This runs nightly.
 
 test_fleet.py follows the whole guide.
 """
@@ -11,7 +11,7 @@ from tests.integration.agent.real_agent import wait_for
 from tests.systemd.clusters import INSTALL
 from tests.systemd.fleet_guide import ansible_and_haproxy, blocks, write
 
-pytestmark = pytest.mark.systemd
+pytestmark = [pytest.mark.systemd, pytest.mark.nightly]
 
 CONFIG = 'http = "0.0.0.0:8080"\napi_names = ["cron.example.org", "db1.example.org"]\n'
 BALANCER = "https://cron.example.org:8080"

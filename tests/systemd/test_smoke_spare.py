@@ -1,11 +1,11 @@
-"""A smoke test of the spare Python. CI runs it."""
+"""A smoke test of the spare Python. It runs nightly."""
 
 import pytest
 
 from tests.systemd import layers, spare_jobs
 from tests.systemd.clusters import INSTALL
 
-pytestmark = pytest.mark.systemd
+pytestmark = [pytest.mark.systemd, pytest.mark.nightly]
 
 
 def test_jobs_survive_a_replaced_python_and_the_install_script_ends_the_warning(machines):

@@ -15,6 +15,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 
+NO_WAIT = "import machine; machine.SAMPLE_SECONDS = 0"
+
 PROGRAM = """
 import runpy, builds, compare
 builds.check_out = builds.compile_and_verify = lambda first, *_: first
@@ -25,7 +27,7 @@ runpy.run_path("__main__.py", run_name="__main__")
 
 def run_comparison(program: str, directory: Path, *figures: str) -> subprocess.CompletedProcess[str]:
     arguments = ["--against", "1234567", "--column", "one", "--directory", str(directory), *figures]
-    command, variables = [sys.executable, "-c", program, *arguments], os.environ | {"PYTHONPATH": str(ROOT)}
+    command, variables = [sys.executable, "-c", NO_WAIT + program, *arguments], os.environ | {"PYTHONPATH": str(ROOT)}
     return subprocess.run(command, cwd=ROOT / "tests/bench", env=variables, capture_output=True, text=True, check=False)
 
 
