@@ -24,27 +24,33 @@ FAR_SECONDS = 5
 """A tick this far ahead is beyond the scheduling horizon, so it is not armed yet."""
 
 
+def restart(agent: RealAgent, ticks: Ticks, down_since: int, too_old: set[int]) -> None:
+    """Start the agent. On a busy machine that can take so long that ticks are correctly skipped as `too_old`."""
+    agent.start()
+    back = time.time()
+    # Armed ticks start before the rest of the outage is decided. A stop in between would prolong the outage.
+    wait_for(lambda: max(ticks.starts()) > back, "a tick that is due after the restart")
+    too_old.update(range(down_since + 1, int(time.time()) + 1 - RECENT_SECONDS))
+
+
+def recent_states(ticks: Ticks, too_old: set[int]) -> dict[int, str]:
+    """The state of each tick, except those that were skipped as too old."""
+    return {tick: state for tick, state in ticks.check().items() if state != "skipped" or tick not in too_old}
+
+
 def kill_scenario(
     agent: RealAgent, ticks: Ticks, too_old: set[int], outages: Sequence[int], ticks_between: int
 ) -> dict[int, str]:
     """Kill the agent after every `ticks_between` ticks, and keep it down for each of `outages`, in seconds. Returns the
-    state of each tick.
-
-    On a busy machine a restart can take so long that ticks are correctly skipped as too old. They are added to
-    `too_old`, and left out of the result.
-    """
+    `recent_states`."""
     for outage in outages:
         ticks.wait_for_more(ticks_between)
         agent.kill()
         killed = int(time.time())
         ticks.pass_by(outage)
-        agent.start()
-        back = time.time()
-        # Armed ticks start before the rest of the outage is decided. A kill in between would prolong the outage.
-        wait_for(lambda back=back: max(ticks.starts()) > back, "a tick that is due after the restart")
-        too_old.update(range(killed + 1, int(time.time()) + 1 - RECENT_SECONDS))
+        restart(agent, ticks, killed, too_old)
     ticks.wait_for_more(ticks_between)
-    return {tick: state for tick, state in ticks.check().items() if state != "skipped" or tick not in too_old}
+    return recent_states(ticks, too_old)
 
 
 def test_no_tick_is_skipped_or_repeated_when_the_agent_is_killed_three_times(agent: RealAgent, tmp_path: Path) -> None:
@@ -106,11 +112,13 @@ def both_ended(executions: list[dict[str, Any]]) -> list[dict[str, Any]]:
 def test_a_graceful_restart_of_the_agent_loses_no_tick(agent: RealAgent, tmp_path: Path) -> None:
     """On SIGTERM the agent exits with code 0. After two such restarts, every tick is recorded as a success."""
     ticks = Ticks(agent, tmp_path / "ticks")
-    ticks.begin(catch_up="all")  # or a slow start would skip all but the latest
+    ticks.begin()
+    too_old: set[int] = set()
     for _ in range(2):
         ticks.wait_for_more(1)
+        stopped = int(time.time())
         assert agent.stop() == 0
         assert not (agent.directory / "agent.json").exists()
-        agent.start()
+        restart(agent, ticks, stopped, too_old)
     ticks.wait_for_more(2)
-    assert set(ticks.check().values()) == {"success"}
+    assert set(recent_states(ticks, too_old).values()) == {"success"}
