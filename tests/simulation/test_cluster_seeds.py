@@ -12,7 +12,6 @@ import pytest
 
 import meshcron.core
 from meshcron.domain.constants import SECOND_US
-from tests.selection import in_ci
 from tests.simulation.cluster import Cluster
 from tests.simulation.cluster_seeds import (
     FIRST,
@@ -150,10 +149,9 @@ def test_any_exception_in_a_seed_is_reported_with_the_replay_command() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", in_ci([(0,), (2, 4)], (0,)), ids=str)
-def test_cluster_invariants_hold_while_the_decisions_about_one_job_raise_errors(seeds: tuple[int, ...]) -> None:
+def test_cluster_invariants_hold_while_the_decisions_about_one_job_raise_errors() -> None:
     contained = 0
-    for seed in seeds:
+    for seed in (0, 2, 4):
         with replayed(seed, f"scripts/seeds --errors 1 {seed}"):
             contained += run_error_seed(seed).happened["contained error"]
     assert contained
