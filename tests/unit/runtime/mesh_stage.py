@@ -14,7 +14,7 @@ CONDITION = Condition(slots=8, cpus=4, load=0.5, started_wall_us=1)
 """The condition of the agent "me"."""
 
 
-def unopened_mesh(directory: Path) -> Mesh:
+def unopened_mesh(directory: Path, join=()) -> Mesh:
     """The mesh of the agent "me", with its database in `directory`. It cannot serve API calls."""
     settings = MeshSettings(
         bind="127.0.0.1",
@@ -22,7 +22,7 @@ def unopened_mesh(directory: Path) -> Mesh:
         gate_port=0,
         mesh_port=0,
         pub_port=0,
-        join=(),
+        join=join,
         mdns=False,
         mdns_interfaces=("127.0.0.1",),
         slow_links=False,

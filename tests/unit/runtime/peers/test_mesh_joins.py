@@ -1,13 +1,19 @@
-"""The mesh limits the number of concurrent join requests, however many the core asks for."""
+"""How the mesh sends the join requests of the core, and which responses it passes on."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
+
+import pytest
 
 from meshcron.core.effects import SendJoinRequest
+from meshcron.formats.messages import Wait
 from meshcron.runtime.peers.mesh import JOIN_REQUESTS_MAX
+from meshcron.text.values import Address
 from tests.unit.runtime.mesh_stage import unopened_mesh
 
 
@@ -53,3 +59,22 @@ def test_an_agent_sends_a_limited_number_of_join_requests_at_a_time(tmp_path: Pa
         assert (own_mesh._joining, own_mesh._queued_joins) == (set(), {})
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("other", "may_form"), [("slow", False), ("has another key", False), ("off", True)])
+def test_its_own_address_in_the_join_list_lets_an_agent_form_a_cluster_only_if_no_other_may_refuse_its_key(
+    tmp_path, other, may_form
+):
+    async def request_join(host, port, hello):
+        return Mock(Wait, profile=SimpleNamespace(node_id="me")) if host == "own" else None
+
+    async def scenario():
+        mesh, events = unopened_mesh(tmp_path, (Address("other", 1), Address("own", 1))), []
+        mesh._core = SimpleNamespace(handle=events.append)
+        mesh._gate = SimpleNamespace(request_join=request_join, was_refused=lambda *_: other == "has another key")
+        for host in ["own"] if other == "slow" else ["other", "own"]:
+            mesh.request_join(SendJoinRequest(host, 1, SimpleNamespace(cluster="")))
+            await some_turns()
+        return events
+
+    assert bool(asyncio.run(scenario())) == may_form
