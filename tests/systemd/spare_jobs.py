@@ -97,18 +97,26 @@ def remedy(machine):
     return finding["remedy"]
 
 
+def check_frequent_job(machine):
+    """The job "often" succeeds again, and has never failed. Its history may be full, but keeps failed runs."""
+
+    def runs():
+        return machine.json("meshcron history often -n 500 --json")
+
+    def successes():
+        return {run["id"] for run in runs() if run["status"] == "success"}
+
+    before = successes()
+    assert before
+    wait_for(lambda: successes() - before, "a run of the new agent", 60)
+    assert [run for run in runs() if run["status"] not in {"success", "armed", "running", "skipped"}] == []
+
+
 def check_install_script(machine):
     """`scripts/install` ends the warning, while a job with two helper programs runs every two seconds."""
-
-    def statuses():
-        return [run["status"] for run in machine.json("meshcron history often -n 200 --json")]
-
     machine.run("meshcron add often '@every 2s' --secret WORD --http https://127.0.0.1:8443/")
     restore_network(machine)
     assert WARNING not in machine.run("/src/scripts/install 2>&1", timeout=900)
-    before = statuses().count("success")
-    assert before > 0
-    wait_for(lambda: statuses().count("success") > before, "a run of the new agent", 60)
-    assert set(statuses()) <= {"success", "armed", "running", "skipped"}
+    check_frequent_job(machine)
     assert WARNING not in machine.run("meshcron status 2>&1")
     check_apprise(machine)

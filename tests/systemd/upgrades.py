@@ -24,14 +24,9 @@ def start_jobs(machine):
 def check_jobs(machine, cluster):
     """The new agent has the data, has adopted the long run, and no run has failed."""
 
-    def statuses():
-        return [run["status"] for run in machine.json("meshcron history often -n 500 --json")]
-
     wait_for(lambda: spare_jobs.status(machine), "the new agent", 60)
     assert not runs_the_release(machine)
     assert machine.json("meshcron status --json")["mesh"]["cluster"] == cluster
     machine.run("touch /run/end")
     assert (result(machine, "long")[0], machine.run("meshcron output long")) == ("success", "***\n")
-    before = statuses().count("success")
-    wait_for(lambda: statuses().count("success") > before, "a run of the new agent", 60)
-    assert set(statuses()) <= {"success", "armed", "running", "skipped"}, machine.run("meshcron history often -n 500")
+    spare_jobs.check_frequent_job(machine)
