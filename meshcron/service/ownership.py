@@ -119,6 +119,10 @@ class Ownership:
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
         return with_source(job, source_of(job), self.account)
 
+    def imported(self, job: Job, user: str, *, added: int) -> Job:  # noqa: ARG002
+        """A new job from the crontab of `user`, as the caller may store it. "" = a system crontab."""
+        return self.checked(job, added=added)
+
     def _checked_tags(self, job: Job, stored: Job | None) -> dict[str, str] | None:
         """A stored job may stay on a machine that no longer lists its user, who can then still disable it."""
         if stored and (not job.tags or job.tags == stored.tags):
