@@ -558,14 +558,11 @@ def test_doctor_warns_if_a_machine_that_is_not_asleep_has_not_reported_its_stand
     assert (found, message == "no report from nas about 1 standalone job: dump") == (status, status == "warning")
 
 
-RESTART = ", then restart the agent"
-
-
 @pytest.mark.parametrize(
     ("facts", "settings", "remedy"),
     [
-        ({"user": "root"}, {}, f"meshcron config set run_as anna{RESTART}"),
-        ({"user": "root", "run_as": "www"}, {}, f"meshcron config set run_as www anna{RESTART}"),
+        ({"user": "root"}, {}, "meshcron config set run_as anna"),
+        ({"user": "root", "run_as": "www"}, {}, "meshcron config set run_as www anna"),
         ({"user": "bob", "run_as": "anna"}, {}, "run the agent as root instead of bob, with anna in run_as"),
         ({"user": "root", "run_as": "www,anna"}, {}, ""),
         ({"user": "anna"}, {}, ""),
@@ -585,6 +582,17 @@ def test_a_machine_that_may_not_run_a_job_as_its_user_is_a_problem(doctor, agent
     code, findings = doctor()
     problem = ("problem", "one may not run jobs as anna, so 2 jobs will fail: a, b", f"on one: {remedy}")
     assert (code, findings["jobs"] == problem) == ((1, True) if remedy else (0, False))
+
+
+def test_one_command_allows_all_users_that_a_machine_refuses(doctor, agent):
+    agent.members = [make_member("one", facts={"meshcron.user": "root", "meshcron.run_as": "www"})]
+    users = {"a": "ben", "b": "anna", "c": "www", "d": "ben"}
+    agent.jobs = {name: make_job(name, skip_reason="", run_as_user=user, tags={}) for name, user in users.items()}
+    assert doctor(ALONE)[1]["jobs"] == (
+        "problem",
+        "one may not run jobs as anna, ben, so 3 jobs will fail: a, b, d",
+        "on one: meshcron config set run_as www anna ben",
+    )
 
 
 @pytest.mark.parametrize(("own", "remedy"), [("root", ""), ("bob", "on one: run the agent as root instead of bob")])
