@@ -83,7 +83,8 @@ def how_to_add(key: str, value: str) -> str:
     """The commands that add a value to a list in the configuration of this agent, for use in its messages."""
     if not (waits_for_start() or is_replaced() or in_image()):
         return f"meshcron up --{key.replace('_', '-')} {value}"
-    return f'"meshcron config set {key} {value}" (append its current values), then "{command("restart")}"'
+    restart = "" if key == "run_as" else f', then "{command("restart")}"'  # `config set` reloads that key
+    return f'"meshcron config set {key} {value}" (append its current values){restart}'
 
 
 def how_to_adopt(marker: Path) -> str:

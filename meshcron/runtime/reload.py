@@ -11,8 +11,8 @@ from meshcron.config import DEFAULT_FILE, KEYS, RELOADED, Config
 from meshcron.errors import Diagnostic, MeshcronError
 from meshcron.runtime.absent_addresses import absent_addresses
 
-TagsCallback = Callable[[dict[str, str]], None]
-"""The callback that receives the new tags."""
+ConfigCallback = Callable[[Config], None]
+"""Applies `tag` and `run_as`."""
 
 ShareCallback = Callable[[Config], Mapping[str, str]]
 """Opens, changes or closes the listener `share_http`, and describes it. Raises MeshcronError if it is closed instead.
@@ -33,7 +33,7 @@ class Reload:
         self._error = ""
         self._config = config
         self._reread = reread
-        self._on_tags: TagsCallback | None = None
+        self._on_config: ConfigCallback | None = None
         self._waiting = False
         self._on_share: ShareCallback = lambda _: {}
         self._share: Mapping[str, str] = {}
@@ -49,10 +49,9 @@ class Reload:
         self._on_share = on_share
         self._apply_share()
 
-    def start(self, on_tags: TagsCallback) -> None:
-        """Enable reloading, and handle any SIGHUP that arrived earlier. `on_tags` receives the tags after each
-        reload."""
-        self._on_tags = on_tags
+    def start(self, on_config: ConfigCallback) -> None:
+        """Enable reloading, and handle any SIGHUP that arrived earlier. `on_config` is called at each reload."""
+        self._on_config = on_config
         if self._waiting:
             self.hang_up()
 
@@ -76,14 +75,14 @@ class Reload:
     def hang_up(self) -> None:
         """Handle SIGHUP by reloading the configuration. If the new one is invalid, log the error and keep the old
         one."""
-        if self._on_tags is None:
+        if self._on_config is None:
             self._waiting = True
             return
-        self._error = self._apply(self._on_tags)
+        self._error = self._apply(self._on_config)
         self._reloads += 1
         self._reloaded()
 
-    def _apply(self, on_tags: TagsCallback) -> str:
+    def _apply(self, on_config: ConfigCallback) -> str:
         """Reload the configuration and apply the keys of RELOADED. Returns the error, or "" if there is none."""
         try:
             config = self._reread()
@@ -92,7 +91,7 @@ class Reload:
         except MeshcronError as error:
             log.warning("the configuration is invalid; keeping the previous one", why=str(error))
             return str(error)
-        on_tags(dict(config.tag))
+        on_config(applied)
         differ = (key.name for key in KEYS.values() if self._differs(config, key.attribute))
         need_a_start = [name for name in differ if name not in RELOADED]
         settings = {name: setting for name, setting in self._config.settings.items() if name not in RELOADED}

@@ -185,9 +185,7 @@ def checked_rosters(world: Cluster) -> list[frozenset[str]]:
 
 def standing(host: Host) -> AgentStatus:
     """Return the status that the host's agent reports about itself and the cluster."""
-    facts = AgentInfo(
-        node_id=host.node_id, name=host.name, fingerprint="", slots=8, machine={}, started_wall_us=0, warnings=()
-    )
+    facts = AgentInfo(node_id=host.node_id, name=host.name, fingerprint="", slots=8, started_wall_us=0, warnings=())
     return AgentStatus(host.agent, facts, host.now)
 
 

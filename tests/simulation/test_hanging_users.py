@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from meshcron.core import events
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.reasons import MISSED, NO_FREE_SLOT
@@ -63,3 +64,30 @@ def test_users_whose_jobs_hang_delay_no_other_jobs_before_or_after_a_restart(*, 
     site.run(until - site.now + 2)
     reason = f"{MISSED if standalone else NO_FREE_SLOT}; user anna has 12 of 16 slots"
     assert site.skips(list(hanging)[JOBS_PER_USER - 1])[0][0] == reason
+
+
+def test_a_reload_of_run_as_moves_the_running_and_waiting_runs_to_their_users() -> None:
+    site = Site()
+    site.worker.slots, site.worker.facts = 16, {"meshcron.user": "root"}
+    site.power_cycle(0)
+    site.run(10)
+    started = site.world.conditions.started
+
+    def hang(host: Host, execution_id: str) -> tuple[int, int]:
+        return started(host, execution_id)[0], HANGS_S * SECOND_US
+
+    site.world.conditions.started = hang  # type: ignore[method-assign]
+    for number in range(7):
+        site.add(f"anna-{number}", every(1), run_as_user="anna", standalone=False, start_deadline_us=30 * SECOND_US)
+    site.run(8)
+    assert len(site.starts) == 14  # two slots are kept for jobs that have none
+
+    site.worker.give(events.RunAsChanged(("anna", "bob")))
+    site.add("anna-late", every(1), run_as_user="anna", standalone=False)
+    of_bob = site.add("of-bob", every(1), run_as_user="bob", standalone=False)
+    site.run(6)
+    assert [start.uid for start in site.starts[14:]] == []
+
+    site.worker.give(events.RunAsChanged(()))
+    site.run(1)
+    assert of_bob in [start.uid for start in site.starts[14:]]

@@ -114,7 +114,8 @@ def test_containerized_agent_runs_and_stops_jobs_in_other_containers(machines):
     assert "03:00 Asia/Tokyo" in host.run(f"{meshcron} add local '0 3 * * *' -- true")
     host.run(f"{meshcron} add zone @yearly -- 'date +%Z'")
     assert host.run(f"{meshcron} run zone --wait") == "JST\n"
-    assert "docker restart meshcron" in host.run(f"{meshcron} config set run_as nobody 2>&1")
+    assert "docker restart meshcron" in host.run(f"{meshcron} config set slots 32 2>&1")
+    assert "The running agent uses this value" in host.run(f"{meshcron} config set run_as nobody")
     assert "docker stop meshcron" in host.attempt(f"{meshcron} service stop").stderr
 
     command = "docker exec db id -un >/var/backups/all"

@@ -47,7 +47,7 @@ def install_cluster(first, *others):
 
 def check_job_of_another_user(containers):
     for container in containers:
-        container.run("useradd -m -G users anna && meshcron config set run_as anna && systemctl restart meshcron")
+        container.run("useradd -m -G users anna && meshcron config set run_as anna")
     containers[0].run("meshcron add ids '@every 2s' --all --user anna -- 'id >~/ids.new && mv ~/ids.new ~/ids'")
     for container in containers:
         ids = wait_for(lambda container=container: container.attempt("cat ~anna/ids").stdout, "anna's job", 120)

@@ -27,7 +27,7 @@ def install(machine, path, content):
 @pytest.mark.parametrize("manager", ["system", "user"])
 def test_job_that_starts_a_systemd_service_gets_the_result_of_the_service(machines, manager):
     web1 = named(machines, "web1", layers.with_packages("user-bus", ("dbus-user-session",)))
-    web1.run(f"useradd -m alice && {INSTALL} && meshcron config set run_as alice && systemctl restart meshcron")
+    web1.run(f"useradd -m alice && {INSTALL} && meshcron config set run_as alice")
     web1.run(example("restic"))
     reload = "systemctl daemon-reload"
     if manager == "user":

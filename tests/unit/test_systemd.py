@@ -52,4 +52,5 @@ def test_in_the_container_image_hints_use_docker_commands(monkeypatch, tmp_path)
     monkeypatch.setattr(systemd, "IMAGE_FILE", tmp_path)
     assert systemd.command("start") == "docker start meshcron"
     assert systemd.see_log() == '"docker logs meshcron" shows the log'
-    assert systemd.how_to_add("run_as", "ann").endswith('then "docker restart meshcron"')
+    assert systemd.how_to_add("join", "db1").endswith('then "docker restart meshcron"')
+    assert systemd.how_to_add("run_as", "ann") == '"meshcron config set run_as ann" (append its current values)'

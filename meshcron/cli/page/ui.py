@@ -22,6 +22,7 @@ from meshcron.cli.base.failures import NOT_ALLOWED, ApiFailure, Failure
 from meshcron.cli.base.local import LOOPBACK_HOSTS, AgentRecord
 from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
+from meshcron.cli.machine.live_config import agent_of
 from meshcron.cli.page import sharing
 from meshcron.domain.constants import ROLES
 
@@ -95,7 +96,7 @@ def _link(client: Client) -> Any:
 
 def _share(client: Client, screen: Screen, role: str, listen: str | None, plain: bool | None) -> None:
     """The link is created before the port opens, so that a refusal changes nothing."""
-    agent = sharing.agent_of(client)
+    agent = agent_of(client)
     changes = sharing.checked_changes(agent, listen, plain)
     link = client.call("POST", url_path("login-links"), body={"role": role}, wait_for_leader=False).value
     role = link["role"]  # what the agent has granted
@@ -114,7 +115,7 @@ def _share(client: Client, screen: Screen, role: str, listen: str | None, plain:
 
 
 def _unshare(client: Client, screen: Screen) -> None:
-    was_shared = sharing.close_listener(sharing.agent_of(client))
+    was_shared = sharing.close_listener(agent_of(client))
     screen.result({"shared": False}, "The page is no longer shared." if was_shared else "The page is not shared.")
     if was_shared:
         screen.hint("Devices stay signed in until they expire, or you revoke them in Settings.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict
+from collections.abc import Iterator
 
 from meshcron.core.runner.slots import Slots
 from meshcron.domain.model import Spec
@@ -18,6 +19,9 @@ class BlockedRuns:
         self._users: dict[str, str] = {}
         """The user of each execution."""
         self._by_user: dict[str, _UserRuns] = {}
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._users)
 
     @property
     def released(self) -> int:

@@ -39,10 +39,6 @@ class Slots:
     def __init__(self, total: int, users: Collection[str] = ()) -> None:
         """`users` are those in the setting `run_as`, except the agent's own."""
         self.total = total
-        self._used_by = dict.fromkeys((NO_USER, *users), 0)
-        user_count, shared = len(self._used_by) - 1, max(1, total // SHARED_ONE_IN)
-        self._share = max(1, shared // max(1, user_count))
-        self._other_shares = min(shared, (user_count - 1) * self._share)
         self._kept_from_users = min(total - 1, max(1, total // KEPT_ONE_IN))
         self.used = 0
         """May exceed `total` if the agent has adopted processes after a restart with fewer slots."""
@@ -50,6 +46,16 @@ class Slots:
         """The Spec of each execution that has a slot."""
         self._jobs: dict[int, _JobSlots] = {}
         self._silent_until_boot_us = 0
+        self.share_among(users)
+
+    def share_among(self, users: Collection[str]) -> None:
+        """Give each user a share, and count the slots in use for these users."""
+        self._used_by = dict.fromkeys((NO_USER, *users), 0)
+        for spec in self._specs.values():
+            self._used_by[self.user_of(spec)] += 1
+        user_count, shared = len(self._used_by) - 1, max(1, self.total // SHARED_ONE_IN)
+        self._share = max(1, shared // max(1, user_count))
+        self._other_shares = min(shared, (user_count - 1) * self._share)
 
     def take(self, execution_id: str, spec: Spec) -> None:
         self.used += 1

@@ -10,7 +10,6 @@ FACTS = AgentInfo(
     name="one",
     fingerprint="ab12",
     slots=2,
-    machine={"meshcron.os": "linux"},
     started_wall_us=START_WALL_US,
     warnings=("the API is open",),
 )

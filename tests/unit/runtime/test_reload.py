@@ -28,7 +28,7 @@ def config(directory: Path, **flags: object) -> Config:
 def reloading(directory: Path, reread: Callable[[], Config]) -> tuple[Reload, list[dict[str, str]]]:
     """A Reload that was started with the tag role=web, and the list of tag updates that it sends to the core."""
     reload, updates = Reload(config(directory, tag=("role=web",)), reread), list[dict[str, str]]()
-    reload.start(updates.append)
+    reload.start(lambda applied: updates.append(dict(applied.tag)))
     return reload, updates
 
 
@@ -68,7 +68,7 @@ def test_a_sighup_during_startup_is_applied_afterwards(tmp_path: Path) -> None:
     updates: list[dict[str, str]] = []
     reload = Reload(config(tmp_path), lambda: config(tmp_path, tag=("zone=a",)))
     reload.hang_up()
-    reload.start(updates.append)
+    reload.start(lambda applied: updates.append(dict(applied.tag)))
     assert updates == [{"zone": "a"}]
 
 

@@ -22,6 +22,7 @@ from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import MarkRow
+from meshcron.formats.run_as import with_users
 from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, host_attributes, unreached
 from meshcron.version import version
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US
@@ -254,9 +255,8 @@ def test_changed_tags_appear_in_the_status_and_apply_to_new_runs() -> None:
 
 def test_an_agent_has_the_documented_built_in_tags() -> None:
     """The built-in tags, such as `meshcron.host` and `meshcron.os`, describe the machine."""
-    assert host_attributes("box", ["www", "alice"]) == {
+    assert host_attributes("box") == {
         "meshcron.user": getpass.getuser(),
-        "meshcron.run_as": "www,alice",
         "meshcron.host": "box",
         "meshcron.os": platform.system().lower(),
         "meshcron.arch": platform.machine(),
@@ -346,7 +346,7 @@ def test_a_comma_in_the_run_as_option_does_not_separate_two_users() -> None:
     """`--run-as alice,bob` is one invalid name, so the agent cannot run jobs as either user. It must not list them in
     its `meshcron.run_as` tag."""
     # Otherwise `import crontab --take-over` would take over cron jobs that the agent cannot run.
-    assert host_attributes("box", ["alice,bob", "www"])["meshcron.run_as"] == "www"
+    assert with_users({}, ["alice,bob", "www"]) == {"meshcron.run_as": "www"}
 
 
 @pytest.mark.parametrize(

@@ -68,7 +68,7 @@ def test_a_job_whose_tags_match_no_agent_gets_a_warning_that_suggests_a_correcti
 def test_run_as_user_gets_a_hint_that_agents_must_allow_the_user():
     [hint] = messages([member("one")], hints=True, run_as_user="nobody")
     assert hint.startswith('The job needs run_as = ["nobody"] in the agent configuration')
-    assert '"meshcron config set run_as nobody" (append its current values), then "meshcron service restart"' in hint
+    assert hint.endswith('"meshcron config set run_as nobody" (append its current values).')
 
 
 @pytest.mark.parametrize(
