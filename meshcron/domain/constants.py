@@ -18,6 +18,9 @@ INDEFINITE_US = 253_402_300_799 * SECOND_US
 PAUSED_BY_FAILURES = "meshcron after "
 """The start of `paused_by` if `pause_after` has paused a job. It is stored, and no token can have such a name."""
 
+PAUSED_BY_CRONTAB = "its crontab: "
+"""The same, if the line of a job has returned to cron or is gone (crontab_link.py)."""
+
 PROJECT_SEPARATOR = "/"
 """Separates a Compose project from its service in a job's `container`. The name of a container cannot contain it."""
 

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 EventType = Literal[
     "failure", "recovery", "missed", "late", "long", "success", "output", "warning",
     "machine_down", "machine_up", "no_quorum", "clock",
-    "disk_full", "setup", "digest", "test",
+    "paused", "disk_full", "setup", "digest", "test",
 ]  # fmt: skip
 """The keys of EVENTS. They are stored in rows and log entries, so they must not change."""
 
@@ -102,6 +102,11 @@ EVENTS: Mapping[EventType, EventTraits] = MappingProxyType({
     "clock": EventTraits(
         "machine", "wrong clock", "a machine's clock is wrong, or the cluster's time has jumped",
         "Check the clock of {machine}", "problems with clocks",
+        severity="warning", ping="log", repeats="kept",
+    ),
+    "paused": EventTraits(
+        "implicit", "changed crontab", "the crontab line of a job has returned to cron, or was deleted",
+        "{job} is paused by its crontab", "jobs are paused by their crontabs",
         severity="warning", ping="log", repeats="kept",
     ),
     "disk_full": EventTraits(

@@ -7,9 +7,12 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_FAILURES, SECOND_US
+from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_CRONTAB, PAUSED_BY_FAILURES, SECOND_US
 from meshcron.domain.model import Job, has_tags
 from meshcron.domain.moments import moment_of
+
+SKIPPED_BY_CRONTAB = f"paused by {PAUSED_BY_CRONTAB}"
+"""How `pause_words` begins for the pause of a crontab."""
 
 
 class Paused(Struct, frozen=True, omit_defaults=True):

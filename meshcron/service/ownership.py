@@ -123,6 +123,9 @@ class Ownership:
         """A new job from the crontab of `user`, as the caller may store it. "" = a system crontab."""
         return self.checked(job, added=added)
 
+    def is_for_user(self, user: str) -> bool:
+        return user in self._users
+
     def _checked_tags(self, job: Job, stored: Job | None) -> dict[str, str] | None:
         """A stored job may stay on a machine that no longer lists its user, who can then still disable it."""
         if stored and (not job.tags or job.tags == stored.tags):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import chain
 
+from meshcron.domain.crontab_link import is_paused_by_crontab
 from meshcron.errors import Conflict, MeshcronError
 from meshcron.service.actions.deletion import check_deletion, children_first
 from meshcron.service.actions.jobs import delete_job, set_disabled
@@ -45,7 +46,7 @@ def _has_effect(page: Page, action: str, name: str, until_us: int) -> bool:
     job = page.context.service.job(name).job
     effects = {
         "pause": job.paused_until != until_us,
-        "resume": job.paused_until > page.context.wall_clock_us(),
+        "resume": job.paused_until > page.context.wall_clock_us() and not is_paused_by_crontab(job),  # only by its name
         "enable": job.disabled,
         "disable": not job.disabled,
     }

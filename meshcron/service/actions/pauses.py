@@ -5,6 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.domain.commands import SetPaused
+from meshcron.domain.crontab_link import is_paused_by_crontab, link_of, take_over_command, with_link
+from meshcron.domain.model import Job, Link
+from meshcron.errors import Conflict
 from meshcron.service.actions.jobs import Precondition, display_name, edit_job
 from meshcron.service.caller import Caller
 from meshcron.service.service import Service
@@ -19,10 +22,31 @@ async def pause_job(
     precondition: Precondition | None = None,
     key: str = "",
 ) -> None:
-    """Pauses a job until `until_us`; 0 resumes it. Raises UnknownJob."""
-    await edit_job(
-        service, caller, name, lambda job: replace(job, paused_until=until_us), precondition=precondition, key=key
-    )
+    """Pauses a job until `until_us`; 0 resumes it. Raises UnknownJob, and Conflict.
+
+    A job that its crontab has paused is resumed without its line.
+    """
+    stored, kept = service.job(name).job, None
+    if not until_us and is_paused_by_crontab(stored) and (link := link_of(stored)):
+        await _check_no_new_line(service, name, link)
+        kept = replace(link, names=(), is_required=False)
+
+    def change(job: Job) -> Job:
+        return replace(with_link(job, kept) if kept and link_of(job) == link else job, paused_until=until_us)
+
+    await edit_job(service, caller, name, change, precondition=precondition, key=key)
+
+
+async def _check_no_new_line(service: Service, name: str, link: Link) -> None:
+    if not any(link.is_on(member.name, member.node_id) for member in service.cluster.member_views()):
+        return
+    if (active := await service.active_lines(link)) is None:
+        raise Conflict("name", f"cannot read the crontab of {name!r} on {link.machine}", "try again when it is online")
+    if active.difference(link.others):
+        why = f"the crontab of {name!r} has a new active line, so cron may do the same work"
+        raise Conflict(
+            "name", why, f"delete that line, or on {link.machine}: {take_over_command(link.user, link.file)}"
+        )
 
 
 async def pause_schedules(

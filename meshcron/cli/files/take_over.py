@@ -1,0 +1,169 @@
+"""Moves crontab lines between cron and meshcron. Only the crontab decides who runs a line, so it is written last."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any, cast
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.cli.base.inputs import sending
+from meshcron.cli.base.screen import Screen, warn
+from meshcron.cli.files.crontabs import Crontab, is_read_by_cron, wait_for_cron, write_back
+from meshcron.cli.files.importing import ask
+from meshcron.crontab_files import is_user
+from meshcron.text.cron import taken_lines
+from meshcron.text.cron.crontab_schedules import Dialect
+
+TAKEN = frozenset({"job", "same", "changed", "off", "differs"})
+"""The kinds of lines that are commented out after a take-over, if they have a job."""
+
+
+class Plan(Struct, frozen=True):
+    """The response of `POST /v1/import` for a crontab."""
+
+    crontab: Crontab
+    lines: list[dict[str, Any]]
+    header: list[str]
+
+    def count(self, *kinds: str) -> int:
+        return sum(line["kind"] in kinds for line in self.lines)
+
+    @property
+    def jobs(self) -> dict[int, str]:
+        """The names of the jobs that run the lines after a take-over, by line number."""
+        return {line["line"]: line["job"]["name"] for line in self.lines if line["job"] and line["kind"] in TAKEN}
+
+
+def plans_of(
+    client: Client, found: Iterable[Crontab], *, dry_run: bool, take_over: bool, run_as: Collection[str] = ()
+) -> list[Plan]:
+    """Import crontabs. No two lines get the same job. `run_as`: the users that will be added to that setting."""
+    plans: list[Plan] = []
+    for crontab in found:
+        body = crontab.origin() | {"crontab": crontab.text.encode(errors="replace").decode(), "take_over": take_over}
+        body |= {"standalone": crontab.standalone, "file": crontab.file, "run_as": sorted(run_as)}
+        body["taken"] = [line["job"]["name"] for plan in plans for line in plan.lines if line["job"]]
+        query = {"dry_run": "true"} if dry_run else None
+        with sending(crontab.place):
+            response = client.call("POST", url_path("import"), body=body, query=query).value
+        lines = [line for line in response["lines"] if line["line"] not in crontab.examples]
+        plans.append(Plan(crontab, lines, response.get("header", [])))
+    return plans
+
+
+def take_over_lines(client: Client, found: Sequence[Crontab]) -> list[Plan]:
+    """Store and enable the jobs of crontabs, and comment their lines out. Raises Failure."""
+    for crontab in found[:1]:
+        wait_for_cron(crontab)
+    plans = plans_of(client, found, dry_run=False, take_over=True)
+    for plan in plans:
+        crontab, entries = plan.crontab, taken_lines.entries(plan.crontab.text)
+        added = {line["line"] for line in plan.lines if line["kind"] == "job"}
+        new = [name for number, name in plan.jobs.items() if number in added or not entries[number].is_taken]
+        text = taken_lines.marked(crontab.text, plan.jobs, plan.header)
+        wait_for_cron(crontab)
+        minute = time.time() // 60
+        _switch(client, crontab, text, new, disabled=False)
+        if time.time() // 60 != minute:  # a job that was due meanwhile has been paused
+            plans_of(client, [replace(crontab, text=text)], dry_run=False, take_over=True)
+        if new and not is_read_by_cron(crontab):
+            warn(f"cron does not read {crontab.place}. If it is a copy, remove the lines from the real crontab, too")
+    return plans
+
+
+def _switch(client: Client, crontab: Crontab, text: str, names: Iterable[str], *, disabled: bool) -> None:
+    """Enable or disable jobs, and then write the crontab. After an error, change the jobs back."""
+    changed: list[str] = []
+    try:
+        for name in names:
+            if client.get(url_path("jobs", name))["disabled"] != disabled:
+                changed.append(name)
+                _set_disabled(client, name, disabled=disabled)
+        if text != crontab.text:
+            write_back(crontab, text)
+    except BaseException:
+        try:
+            for name in changed:
+                _set_disabled(client, name, disabled=not disabled)
+        except Failure:
+            warn(f"{', '.join(changed)} may not match {crontab.place}. Repeat the command")
+        raise
+
+
+def _set_disabled(client: Client, name: str, *, disabled: bool) -> None:
+    response = client.call("PATCH", url_path("jobs", name), body={"disabled": disabled})
+    for warning in response.value.get("warnings", ()):  # a machine that is cut off has not got the change yet
+        warn(f"{name}: {warning}")
+
+
+def restored(crontab: Crontab) -> str:
+    """The text of a crontab without any trace of meshcron. A line that cron would not accept stays a comment."""
+    dialect, numbers = cast(Dialect, crontab.cron), taken_lines.entries(crontab.text)
+    is_known: Callable[[str], bool] = is_user if is_read_by_cron(crontab) else bool
+    text = taken_lines.returned(crontab.text, numbers, system=not crontab.user, dialect=dialect, is_user=is_known)
+    text = taken_lines.without_names(text)
+    for number, entry in taken_lines.entries(text).items():
+        if entry.is_taken:
+            warn(f"{crontab.place}: line {number} stays commented out, because cron would not accept it")
+    return text
+
+
+def restore_without_agent(found: Iterable[Crontab], screen: Screen) -> None:
+    """Return the lines to cron. An agent starts no job while cron has its line. Raises Failure."""
+    for crontab in found:
+        entries = taken_lines.entries(crontab.text).values()
+        if any(entry.is_taken for entry in entries):
+            wait_for_cron(crontab)
+            write_back(crontab, restored(crontab))
+            screen.note(f"cron runs the lines of {crontab.place} again.")
+        if any(entry.is_taken and not entry.name for entry in entries):
+            warn("their jobs run too when the agent is back, because an earlier version took them over. Disable them")
+
+
+def give_back_lines(client: Client, screen: Screen, plans: Sequence[Plan], *, dry_run: bool, yes: bool) -> None:
+    """Show the lines that were taken over, then disable their jobs and return them to cron."""
+    if not all(plan.header for plan in plans):
+        raise Failure("an older agent cannot name the jobs of these lines. Upgrade and restart all agents first", USAGE)
+    returning = [(plan.crontab, lines) for plan in plans if (lines := _returning(plan))]
+    rows = [
+        (crontab.place, line["line"], line["job"].get("name", "")) for crontab, lines in returning for line in lines
+    ]
+    value = [{"file": place, "line": number, "job": name} for place, number, name in rows]
+    empty = "No line was taken over here. For other crontabs, use --user NAME, --system or --all-users"
+    screen.listing(value, ("FILE", "LINE", "JOB"), [(place, number or "", name) for place, number, name in rows], empty)
+    for crontab, lines in returning:
+        for line in lines:
+            if not line["job"]:
+                warn(f"{crontab.place}:{line['line']}: no job matches this line. If one runs its command, disable it")
+            elif line["kind"] == "differs" and not line["job"]["disabled"]:
+                warn(f"{crontab.place}:{line['line']}: {line['remarks'][0]}. cron runs the line as it is")
+    if dry_run or not rows:
+        return
+    if not yes:
+        ask("Restore these lines in the crontab, and disable their jobs?")
+    for crontab, lines in returning:
+        wait_for_cron(crontab)
+        _switch(
+            client, crontab, restored(crontab), [line["job"]["name"] for line in lines if line["job"]], disabled=True
+        )
+    copies = [crontab.place for crontab, _ in returning if not is_read_by_cron(crontab)]
+    for place in copies:
+        warn(f"cron does not read {place}. If it is a copy, restore the lines in the real crontab, too")
+    outcome = "restored in the file, and disabled in meshcron" if copies else "cron runs them again"
+    screen.note(f"{len(rows)} given back: {outcome}")
+
+
+def _returning(plan: Plan) -> list[dict[str, Any]]:
+    """The taken lines, and the other lines whose jobs are enabled."""
+    entries = taken_lines.entries(plan.crontab.text)
+    lines = [{**line, "job": {}} if line["kind"] == "job" else line for line in plan.lines]
+    return [
+        line
+        for line in lines
+        if (line["line"] in entries and entries[line["line"]].is_taken) or (line["job"] and not line["job"]["disabled"])
+    ]

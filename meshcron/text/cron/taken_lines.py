@@ -1,0 +1,148 @@
+"""Reads and writes the comments that tie the lines of a crontab to their jobs (runtime/crontabs/DESIGN.md)."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Mapping
+from typing import NamedTuple
+
+from meshcron.text import secret_variables
+from meshcron.text.cron.crontab import BYTE_ORDER_MARK, SETTING, TAKEN_LINE, TAKEN_OVER, ignored_because, read
+from meshcron.text.cron.crontab_schedules import Dialect
+
+HEADER = "# meshcron: "
+"""The start of each line of the explanation above the first name."""
+
+CONTINUED_MAX = 20
+"""How many continuation lines a seal covers."""
+
+_NAME = re.compile(rf"{BYTE_ORDER_MARK}?[ \t]*# meshcron job: (\S+)(?: \[([0-9a-f]{{8}})\])?\s*")
+
+
+class Entry(NamedTuple):
+    """A line that is, or was, meant for cron to run. It may be invalid."""
+
+    text: str
+    """Without the prefix of a taken line."""
+    is_taken: bool
+    seal: str
+    """A digest of the line and the settings above it. It covers passwords, so it must never leave the crontab."""
+    name: str = ""
+    name_seal: str = ""
+    """The seal that the line had when its name was written."""
+
+    @property
+    def is_unchanged(self) -> bool:
+        return self.seal == self.name_seal
+
+    @property
+    def digest(self) -> str:
+        """Identifies the line outside the crontab. It is too short to confirm a password that was not recognized."""
+        return _digest(secret_variables.hidden(self.text))[:6]
+
+
+def entries(text: str) -> dict[int, Entry]:
+    """The entries of a crontab by line number.
+
+    A name belongs to the line below it, unless another line has its seal: a tool may have sorted the file, or added the
+    original of a taken line. Such an active copy gets the name, because cron runs it.
+    """
+    found, below, settings = dict[int, Entry](), dict[int, tuple[str, str]](), hashlib.sha256()
+    lines = text.removeprefix(BYTE_ORDER_MARK).split("\n")
+    for number, raw in enumerate(lines, 1):
+        line = TAKEN_LINE.sub("", raw).strip()
+        if comment := _NAME.fullmatch(raw):
+            below[number + 1] = comment[1], comment[2] or ""
+        elif (is_taken := bool(TAKEN_LINE.match(raw))) or (line and not line.startswith("#")):
+            if not is_taken and SETTING.fullmatch(line):
+                settings.update(f"{line}\n".encode(errors="replace"))
+                continue
+            end = number
+            while end < min(len(lines), number + CONTINUED_MAX) and lines[end - 1].endswith(
+                "\\"
+            ):  # BusyBox continues the line
+                end += 1
+            found[number] = Entry(line, is_taken, _digest(f"{settings.hexdigest()}{line}{lines[number:end]}"))
+    claimed = {at for at, (_, seal) in below.items() if at in found and found[at].seal == seal}
+    free = defaultdict[str, list[int]](list)
+    for at in sorted(found.keys() - claimed, key=lambda at: (not found[at].is_taken, -at)):  # active lines are last
+        free[found[at].seal].append(at)
+    places: dict[str, int] = {}
+    for at, (name, seal) in sorted(below.items(), key=lambda item: item[0] not in claimed):
+        twins = free[seal]
+        has_twin = twins and (at not in claimed or (found[at].is_taken and not found[twins[-1]].is_taken))
+        if name not in places and (has_twin or at in claimed):
+            places[name] = twins.pop() if has_twin else at
+            found[places[name]] = found[places[name]]._replace(name=name, name_seal=seal)
+    for at, (name, seal) in below.items():
+        if name not in places and at in found and not found[at].name:
+            places[name], found[at] = at, found[at]._replace(name=name, name_seal=seal)
+    return found
+
+
+def marked(text: str, jobs: Mapping[int, str], header: Iterable[str]) -> str:
+    """The text with these lines commented out, each below the name of its job."""
+    found = entries(text)
+    taken = {at: found[at]._replace(is_taken=True, name=name, name_seal=found[at].seal) for at, name in jobs.items()}
+    return _written(text, found | taken, header)
+
+
+def shown(text: str) -> str:
+    """The text with its named lines active, as users edit it."""
+    named = {at: entry._replace(is_taken=False, name_seal="") for at, entry in entries(text).items() if entry.name}
+    return _written(text, named, ())
+
+
+def carried(saved: str, text: str) -> str:
+    """Undo `shown` for a text that replaces `saved`. An equal line keeps its name, even if that is missing."""
+    old = {entry.name: entry for entry in entries(saved).values() if entry.name}
+    new, kept = entries(text), dict[int, Entry]()
+    for at, entry in new.items():
+        if entry.name in old and old[entry.name].text == entry.text:
+            kept[at] = old.pop(entry.name)
+    by_text = defaultdict[str, list[str]](list)
+    for name, entry in reversed(old.items()):
+        by_text[entry.text].append(name)
+    kept |= {at: old.pop(by_text[new[at].text].pop()) for at in new if at not in kept and by_text[new[at].text]}
+    kept |= {at: old.pop(entry.name) for at, entry in new.items() if at not in kept and entry.name in old}
+    return _written(text, kept, [line.removeprefix(HEADER) for line in saved.split("\n") if line.startswith(HEADER)])
+
+
+def returned(
+    text: str, numbers: Container[int], *, system: bool, dialect: Dialect, is_user: Callable[[str], bool]
+) -> str:
+    """The text with these taken lines active, except those for which cron would ignore the file."""
+    lines = text.split("\n")
+    for line in read(text, system=system, dialect=dialect):
+        raw = lines[line.number - 1]
+        if line.kind == "taken" and line.number in numbers and (not system or is_user(line.user)):
+            active = TAKEN_LINE.sub(r"\1", raw)
+            alone = f"{active.removeprefix(BYTE_ORDER_MARK)}\n"
+            if dialect != "debian" or not ignored_because(alone, read(alone, system=system, dialect=dialect)):
+                lines[line.number - 1] = active + "\n" * (line.number == len(lines))
+    return "\n".join(lines)
+
+
+def without_names(text: str) -> str:
+    """The text without the comments that a take-over has added."""
+    return _written(text, {}, ())
+
+
+def _written(text: str, wanted: Mapping[int, Entry], header: Iterable[str]) -> str:
+    """Give these lines their names and prefixes, and remove all other names."""
+    start = BYTE_ORDER_MARK if text.startswith(BYTE_ORDER_MARK) else ""  # cron may ignore the file because of it
+    lines, above = list[str](), [HEADER + line for line in header]
+    for number, line in enumerate(text.removeprefix(start).split("\n"), 1):
+        if (entry := wanted.get(number)) and entry.name:
+            lines += *above, f"# meshcron job: {entry.name}{entry.name_seal and f' [{entry.name_seal}]'}"
+            lines.append(TAKEN_OVER * entry.is_taken + TAKEN_LINE.sub(r"\1", line))
+            above = []
+        elif not (_NAME.fullmatch(line) or line.startswith(HEADER)):
+            lines.append(line)
+    return start + "\n".join(lines)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:8]
