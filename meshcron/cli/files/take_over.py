@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, cast
 
 from msgspec import Struct
@@ -103,10 +103,11 @@ def _set_disabled(client: Client, name: str, *, disabled: bool) -> None:
 
 def restored(crontab: Crontab) -> str:
     """The text of a crontab without any trace of meshcron. A line that cron would not accept stays a comment."""
-    dialect, numbers = cast(Dialect, crontab.cron), taken_lines.entries(crontab.text)
-    is_known: Callable[[str], bool] = is_user if is_read_by_cron(crontab) else bool
-    text = taken_lines.returned(crontab.text, numbers, system=not crontab.user, dialect=dialect, is_user=is_known)
-    text = taken_lines.without_names(text)
+    dialect, entries = cast(Dialect, crontab.cron), taken_lines.entries(crontab.text)
+    accepted = {number for number, entry in entries.items() if entry.is_unchanged or not is_read_by_cron(crontab)}
+    edited = entries.keys() - accepted
+    text = taken_lines.returned(crontab.text, edited, system=not crontab.user, dialect=dialect, is_user=is_user)
+    text = taken_lines.without_names(text, accepted)
     for number, entry in taken_lines.entries(text).items():
         if entry.is_taken:
             warn(f"{crontab.place}: line {number} stays commented out, because cron would not accept it")

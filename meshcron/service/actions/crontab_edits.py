@@ -52,8 +52,12 @@ class LineLinks:
         return (self.entries[at].digest for at in numbers if not self.entries[at].is_taken)
 
     def edited(self, job: Job, number: int, given: JsonObject) -> Job:
-        """The job with the values that have changed in `given`, the body of its line. Raises InvalidRequest."""
-        if not (link := link_of(job)):
+        """The job with what has changed in `given`, the body of its line, since a take-over. Raises InvalidRequest."""
+        if (
+            not (link := link_of(job))
+            or not link.names
+            or (link.user, link.file) != (self._place.user, self._place.file)
+        ):
             return job
         digests = _digests(given)
         changed = {key for key in digests | link.fields if digests.get(key) != link.fields.get(key)}

@@ -125,9 +125,10 @@ def returned(
     return "\n".join(lines)
 
 
-def without_names(text: str) -> str:
-    """The text without the comments that a take-over has added."""
-    return _written(text, {}, ())
+def without_names(text: str, active: Container[int]) -> str:
+    """The text without the comments that a take-over has added, and with these lines active."""
+    lines = (TAKEN_LINE.sub(r"\1", line) if at in active else line for at, line in enumerate(text.split("\n"), 1))
+    return _written("\n".join(lines), {}, ())
 
 
 def _written(text: str, wanted: Mapping[int, Entry], header: Iterable[str]) -> str:

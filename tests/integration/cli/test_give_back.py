@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from meshcron.cli.base.failures import JOB_FAILED, Failure
-from meshcron.cli.files import crontabs, import_jobs
+from meshcron.cli.files import crontabs, take_over
 from meshcron.text.cron import cron_environment
+from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.integration.cli.real_api import Cli, api, cli, data  # noqa: F401
 
 TEXT = b"# f\xfcr uns\r\nA=1\r\n  0 3 * * * tidy\r\n# 0 4 * * * old\r\n@daily report\r\n"
@@ -60,7 +61,7 @@ def test_take_over_and_give_back_preserve_a_byte_order_mark(machine: Machine) ->
     text = b"\xef\xbb\xbf@daily rotate\n"
     machine.file.write_bytes(text)
     machine.import_(str(machine.file), "--user", "root", "--take-over")
-    assert machine.file.read_bytes() == b"\xef\xbb\xbf# taken over by meshcron: @daily rotate\n"
+    assert machine.file.read_bytes().startswith(b"\xef\xbb\xbf# meshcron: ")
     give_back(machine)
     assert (machine.file.read_bytes(), machine.enabled()) == (text, [])
 
@@ -75,13 +76,27 @@ def test_give_back_to_a_copied_crontab_warns_that_cron_does_not_read_it(machine:
 
 def test_give_back_disables_a_job_that_was_edited_after_take_over(machine: Machine) -> None:
     machine.run("set", "tidy-agent1", "--schedule", "@hourly")
-    give_back(machine)
+    assert "tidy-agent1 was changed in meshcron, and runs: @hourly tidy. cron runs the line as it is" in give_back(
+        machine
+    )
     assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
+
+
+@pytest.mark.parametrize("text", [TEXT, b"@hourly rewritten\n", b""])
+def test_give_back_disables_every_job_of_a_file_whose_comments_are_gone(machine, text):
+    machine.file.write_bytes(text)
+    assert "2 given back" in give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (text, [])
+
+
+def test_give_back_restores_the_lines_without_an_agent(machine):
+    printed = give_back(machine, "--url", "http://127.0.0.1:9")
+    assert ("cannot disable the jobs" in printed, machine.file.read_bytes()) == (True, TEXT)
 
 
 def test_give_back_warns_about_a_line_whose_job_was_deleted(machine: Machine) -> None:
     machine.run("rm", "tidy-agent1")
-    assert "tab:3: no job matches this line" in give_back(machine)
+    assert "tab:5: no job matches this line" in give_back(machine)
     assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
 
 
@@ -98,7 +113,7 @@ def test_a_crontab_from_windows_gives_the_same_jobs_and_keeps_its_encoding(machi
     machine.file.write_bytes(text.encode(encoding))
     machine.import_(str(machine.file), "--user", "root", "--take-over")
     assert (machine.enabled(), len(data(machine.run("ls", "agent1", "--json")))) == (["report", "tidy"], 2)
-    assert machine.file.read_bytes().decode(encoding).count(import_jobs.TAKEN_OVER) == 2
+    assert machine.file.read_bytes().decode(encoding).count(TAKEN_OVER) == 2
     give_back(machine)
     assert (machine.file.read_bytes(), machine.enabled()) == (text.encode(encoding), [])
 
@@ -107,8 +122,8 @@ def test_an_import_with_a_wrong_line_takes_over_the_others_and_fails(machine: Ma
     machine.file.write_text("0 3 * * fri#2 scrub\n@daily rotate\n")
     options = (str(machine.file), "--user", "root", "--dialect", "debian", "--take-over")
     assert "1 line cannot be imported" in machine.import_(*options, code=2)
-    assert machine.file.read_text() == f"0 3 * * fri#2 scrub\n{import_jobs.TAKEN_OVER}@daily rotate\n"
-    assert machine.enabled() == ["report", "rotate", "tidy"]
+    first, *_, last = machine.file.read_text().splitlines()
+    assert (first, last, machine.enabled()) == ("0 3 * * fri#2 scrub", f"{TAKEN_OVER}@daily rotate", ["rotate"])
 
 
 def test_a_named_file_that_cron_skips_is_refused(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,7 +154,7 @@ def test_jobs_stay_enabled_if_give_back_cannot_write_the_crontab(
         raise Failure("read-only", JOB_FAILED)
 
     machine.run("disable", "report-agent1")
-    monkeypatch.setattr(import_jobs, "write_back", refuse)
+    monkeypatch.setattr(take_over, "write_back", refuse)
     give_back(machine, code=1)
     assert machine.enabled() == ["tidy"]
 
@@ -201,7 +216,7 @@ def test_an_anacrontab_cannot_be_taken_over_but_can_be_given_back(machine: Machi
     text = "1 5 daily tidy\n@monthly 15 monthly report\n"
     machine.file.write_text(text)
     assert "is an anacrontab" in machine.import_(str(machine.file), "--take-over", code=2)
-    machine.file.write_text(text.replace("@", f"{import_jobs.TAKEN_OVER}@"))
+    machine.file.write_text(text.replace("@", f"{TAKEN_OVER}@"))
     assert "no job matches" in give_back(machine)
     assert machine.file.read_text() == text
 
@@ -235,6 +250,7 @@ def test_a_crontab_import_copies_environment_variables_only_for_the_local_machin
     file.write_bytes(b"\xef\xbb\xbfA=1\nB=2\r\nLANG=\xc3\xbc\n")
     monkeypatch.setattr(crontabs, "ENVIRONMENT_FILES", [str(file)])
     monkeypatch.setitem(cron_environment.FILES, "debian", (str(file),))
+    give_back(machine)
     machine.file.write_text("@daily other\n")
     printed = machine.import_(str(machine.file), "--user", "root", "--dialect", "debian", *options)
     assert (data(machine.run("show", "other-agent1", "--json"))["env"] or None) == variables

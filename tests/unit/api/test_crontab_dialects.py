@@ -115,7 +115,7 @@ def test_importing_a_crontab_line_again_in_another_cron_dialect_creates_no_secon
     taken = f"{head}{end}{crontab.TAKEN_OVER}{last}"
     # With `--take-over`, the line is left to cron.
     plans = [planned(admin, cron, line), planned(admin, cron, line, take_over=True), planned(admin, cron, taken)]
-    assert [one["kind"] for one in plans] == ["same", "left", "off"]
+    assert [one["kind"] for one in plans] == ["same", "left", "differs"]
     assert all(f"{name} was imported by Debian's rules" in str(one["remarks"]) for one in plans)
     assert list(cluster.views) == [name]
 
@@ -126,7 +126,7 @@ def test_a_correct_job_whose_command_sets_the_umask_is_not_called_misread(admin:
     name = planned(admin, "busybox", line)["job"]["name"]
     admin("PATCH", f"/v1/jobs/{name}", {"umask": None, "command": "umask 022; date +%F"})
     taken = planned(admin, "busybox", f"{crontab.TAKEN_OVER}{line}")
-    assert taken["remarks"][0] == f"meshcron has taken it over, but the job is disabled. Try: meshcron enable {name}"
+    assert taken["remarks"][0] == f"{name} is disabled, so nothing runs this line. Try: meshcron enable {name}"
 
 
 @pytest.mark.parametrize("line", ["5-55/10 3 * * Mon-Fri x", "*/5 * * * 0-6 x", "0 3 * */3 */2 x", "0 3 1,15 * 3 x"])

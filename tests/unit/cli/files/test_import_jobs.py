@@ -9,11 +9,12 @@ import pytest
 
 from meshcron.cli.base.client import Client
 from meshcron.cli.base.failures import NO_AGENT, Failure
-from meshcron.cli.files import crontabs
+from meshcron.cli.files import crontabs, take_over
 from meshcron.cli.files.crontabs import Crontab, on_this_machine
 from meshcron.cli.files.import_dkron import _from_dkron
-from meshcron.cli.files.import_jobs import TAKEN_OVER, _restore, _take_over
+from meshcron.cli.files.take_over import Plan, give_back_lines, take_over_lines
 from meshcron.formats.api_constants import OVER
+from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.cli.conftest import Reply
 
 PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
@@ -24,19 +25,31 @@ def saved(file: Path, data: bytes = b"@daily a\n@daily b\n") -> Crontab:
     return on_this_machine(str(file), "root", system=False, agent="one", zone="UTC")[0]
 
 
-def test_a_failed_takeover_gives_back_to_cron_only_the_lines_that_were_not_imported(tmp_path: Path) -> None:
-    """`--take-over` moves two crontab lines to meshcron, and the agent fails after the first. The first line stays
-    commented out in the crontab, and the second is active again."""
-    client = Mock(call=Mock(side_effect=[Mock(value={}), Failure("gone", NO_AGENT)]))
+def agent_that_patches(*outcomes):
+    """A client whose agent plans PLAN, and has these outcomes for the changes of its disabled jobs."""
+    planned = Mock(value={"lines": PLAN, "header": ["Note"]})
+    return Mock(get=Mock(return_value={"disabled": True}), call=Mock(side_effect=[planned, *outcomes]))
+
+
+def patches(client):
+    return [(call.args[1], call.kwargs["body"]["disabled"]) for call in client.call.mock_calls[1:]]
+
+
+DONE = Mock(value={})
+UNDONE = [("/v1/jobs/job1", False), ("/v1/jobs/job2", False), ("/v1/jobs/job1", True), ("/v1/jobs/job2", True)]
+
+
+def test_a_failed_takeover_leaves_all_lines_to_cron(tmp_path):
+    client = agent_that_patches(DONE, Failure("gone", NO_AGENT), DONE, DONE)
     with pytest.raises(Failure, match="gone"):
-        _take_over(client, saved(tmp_path / "tab"), PLAN)
-    assert (tmp_path / "tab").read_text() == f"{TAKEN_OVER}@daily a\n@daily b\n"
+        take_over_lines(client, [saved(tmp_path / "tab")])
+    assert ((tmp_path / "tab").read_text(), patches(client)) == ("@daily a\n@daily b\n", UNDONE)
 
 
 def test_a_takeover_says_if_the_machine_has_not_received_a_job(tmp_path, capsys):
     """Its line is commented out, so nothing runs the command until then."""
-    responses = [Mock(value={}), Mock(value={"warnings": ["one is offline, and has not received job2 yet"]})]
-    assert _take_over(Mock(call=Mock(side_effect=responses)), saved(tmp_path / "tab"), PLAN) == 2
+    client = agent_that_patches(DONE, Mock(value={"warnings": ["one is offline, and has not received job2 yet"]}), DONE)
+    take_over_lines(client, [saved(tmp_path / "tab")])
     assert "warning: job2: one is offline, and has not received job2 yet\n" in capsys.readouterr().err
 
 
@@ -44,29 +57,31 @@ def test_a_takeover_says_if_the_machine_has_not_received_a_job(tmp_path, capsys)
 @pytest.mark.parametrize("is_given_back", [False, True])
 def test_no_line_changes_hands_while_cron_starts_a_minute(tmp_path, monkeypatch, second, waited, is_given_back):
     """A take-over at second 1 lost that minute's run, and a give-back doubled it."""
-    file, client, sleeps = tmp_path / "tab", Mock(call=Mock(return_value=Mock(value={}))), []
-    client.get.return_value = {"disabled": False}
-    crontab = saved(file)
+    file, client, sleeps = tmp_path / "tab", agent_that_patches(DONE, DONE), []
+    crontab = saved(file, f"{TAKEN_OVER * is_given_back}@daily a\n{TAKEN_OVER * is_given_back}@daily b\n".encode())
 
     def sleep(seconds):
         assert (file.read_text(), client.mock_calls) == (crontab.text, [])
         sleeps.append(seconds)
 
+    clock = Mock(time=lambda: 600 + second + sum(sleeps), sleep=sleep)
     monkeypatch.setattr(crontabs, "CRON_D", str(tmp_path))
-    monkeypatch.setattr(crontabs, "time", Mock(time=lambda: 600 + second, sleep=sleep))
+    monkeypatch.setattr(crontabs, "time", clock)
+    monkeypatch.setattr(take_over, "time", clock)
     if is_given_back:
-        _restore(client, crontab, "@daily c\n", ["job1"])
+        lines = [line | {"kind": "off"} for line in PLAN]
+        give_back_lines(client, Mock(), [Plan(crontab, lines, ["Note"])], dry_run=False, yes=True)
     else:
-        _take_over(client, crontab, PLAN)
+        take_over_lines(client, [crontab])
     assert (sleeps, file.read_text() != crontab.text) == (waited, True)
 
 
-def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path: Path) -> None:
-    client, old = Mock(), saved(tmp_path / "tab")
+def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path):
+    client, old = agent_that_patches(*[DONE] * 4), saved(tmp_path / "tab")
     (tmp_path / "tab").write_text("@daily c\n")
     with pytest.raises(Failure, match="modified in the meantime"):
-        _take_over(client, old, PLAN)
-    assert ((tmp_path / "tab").read_text(), client.mock_calls) == ("@daily c\n", [])
+        take_over_lines(client, [old])
+    assert ((tmp_path / "tab").read_text(), patches(client)) == ("@daily c\n", UNDONE)
 
 
 @pytest.mark.parametrize(("encoding", "line"), [("latin-1", 2), ("utf-16-le", 1)])
