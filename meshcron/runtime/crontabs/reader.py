@@ -62,7 +62,7 @@ class CrontabReader:
         if (saved := self.read(link.user, link.file)) is None:
             return ""
         entry = next((saved.by_name[name] for name in link.names if name in saved.by_name), None)
-        if entry and entry.is_taken and entry.is_unchanged:
+        if entry and entry.is_taken and entry.matches(link):
             return ""
         if (entry and not entry.is_taken) or (not entry and link.line in saved.active):
             return RETURNED

@@ -6,7 +6,7 @@ import asyncio
 import os
 import subprocess
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -37,7 +37,8 @@ class CrontabWatch:
         self._settled: dict[Place, Saved] = {}
         """The crontabs as they were when they were last compared with all jobs."""
         self.warning = Diagnostic()
-        """Names an edited line that neither cron nor meshcron runs."""
+        """Names a line that neither cron nor meshcron runs."""
+        self.advice: list[Diagnostic] = []
 
     async def run(self, on_warning_changed: Callable[[], None]) -> None:
         """Runs until cancelled."""
@@ -51,49 +52,74 @@ class CrontabWatch:
     async def check(self) -> None:
         found = await asyncio.to_thread(self._read_all)
         claims, are_all = await self._claims(found != self._settled or bool(self.warning)) if found else ((), True)
-        warnings = await asyncio.to_thread(lambda: [self._return_lines(*item, claims) for item in found.items()])
+        by_place: dict[Place, list[Claim]] = {place: [] for place in found}
+        for claim in claims:
+            by_place.get((claim.link.user, claim.link.file), []).append(claim)
+        warnings = await asyncio.to_thread(list, map(_return_lines, found, found.values(), by_place.values()))
         if are_all:
             self._settled, self.warning = found, next(filter(None, warnings), Diagnostic())
+            self.advice = [_unconverted(place) for place in found if not (by_place[place] or found[place].by_name)]
 
     def _read_all(self) -> dict[Place, Saved]:
-        """The crontabs with named lines."""
+        """The crontabs with taken lines."""
         places: list[Place] = []
         with suppress(OSError, KeyError):
             places += [("", str(file)) for file in system_files()]
             places += [(user, "") for user in ([own_user()] if os.geteuid() else (file.name for file in user_files()))]
-        return {place: saved for place in places if (saved := self._reader.read(*place)) and saved.by_name}
+        found = {place: saved for place in places if (saved := self._reader.read(*place))}
+        return {place: saved for place, saved in found.items() if any(one.is_taken for one in saved.entries.values())}
 
-    def _return_lines(self, place: Place, saved: Saved, claims: Iterable[Claim]) -> Diagnostic:
-        """Returns a warning if a line stays commented out, although it was edited."""
-        user, file = place
-        own = {
-            name: claim for claim in claims if (claim.link.user, claim.link.file) == place for name in claim.link.names
-        }
-        taken = {at: entry for at, entry in saved.entries.items() if entry.is_taken and entry.name}
-        edited = {at for at, entry in taken.items() if not entry.is_unchanged}
-        due = {
-            at: claim
-            for at, entry in taken.items()
-            if (claim := own.get(entry.name)) and claim.may_return and (claim.is_paused or at in edited)
-        }
-        old = new = saved.data.decode(errors="surrogateescape")
-        why = "cron would not accept it"
-        for claim in list(due.values())[:1]:
-            new = returned(old, due, system=not user, dialect=claim.link.dialect, is_user=is_user)
-        try:
-            if new != old:
-                _replace(place, saved.data, new.encode(errors="surrogateescape"))
-                log.info("returned edited lines to cron", crontab=user or file)
-        except (OSError, subprocess.SubprocessError) as error:
-            new, why = old, f"the crontab cannot be written: {error}"
-        old_lines, new_lines = old.split("\n"), new.split("\n")
-        if not (stuck := [at for at in sorted(edited | due.keys()) if old_lines[at - 1] == new_lines[at - 1]]):
-            return Diagnostic()
-        if stuck[0] not in due:
-            why = "its job is disabled, paused, moved or deleted, or no longer follows the crontab"
-        where = f"the edited line of {taken[stuck[0]].name} in {file or f'the crontab of {user}'}"
-        remedy = f"correct or delete the line, or apply it: {take_over_command(user, file)}"
-        return Diagnostic(f"{where} stays commented out and has no effect, because {why}", remedy)
+
+def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagnostic:
+    """Returns a warning if a line that no job runs stays commented out."""
+    user, file = place
+    idle = dict(_idle_lines(saved, claims))
+    due = {number: jobs[0] for number, jobs in idle.items() if jobs and all(claim.may_return for claim in jobs)}
+    old = new = saved.data.decode(errors="surrogateescape")
+    why = "cron would not accept it"
+    if due:
+        new = returned(old, due, system=not user, dialect=due[min(due)].link.dialect, is_user=is_user)
+    try:
+        if new != old:
+            _replace(place, saved.data, new.encode(errors="surrogateescape"))
+            log.info("returned lines to cron", crontab=user or file)
+    except (OSError, subprocess.SubprocessError) as error:
+        new, why = old, f"the crontab cannot be written: {error}"
+    old_lines, new_lines = old.split("\n"), new.split("\n")
+    stuck = next((number for number in idle if old_lines[number - 1] == new_lines[number - 1]), 0)
+    if not stuck:
+        return Diagnostic()
+    if stuck not in due:
+        why = "its job is disabled, paused, moved or deleted, or no longer follows the crontab"
+    name = saved.entries[stuck].name
+    line = f"{f'the line of {name}' if name else 'a line without its name'} in {_described(place)}"
+    remedy = f"correct or delete the line, or apply it: {take_over_command(user, file)}"
+    return Diagnostic(f"{line} stays commented out and has no effect, because {why}", remedy)
+
+
+def _idle_lines(saved: Saved, claims: Sequence[Claim]) -> Iterator[tuple[int, list[Claim]]]:
+    """The taken lines that do not run because of an edit of the crontab, each with the jobs that it may belong to."""
+    by_name = {name: claim for claim in claims for name in claim.link.names}
+    lost = [claim for claim in by_name.values() if saved.by_name.keys().isdisjoint(claim.link.names)]
+    for number, entry in saved.entries.items():
+        if entry.is_taken and entry.name:
+            claim = by_name.get(entry.name)
+            if not entry.matches(claim.link if claim else None) or (claim and claim.is_paused):
+                yield number, [claim] if claim else []
+        elif entry.is_taken and lost and (digest := entry.digest) not in saved.active:  # it has lost its name
+            jobs = [claim for claim in lost if digest not in claim.link.others]
+            undecided = [claim for claim in jobs if claim.may_return or not claim.is_paused]
+            if jobs := [claim for claim in jobs if claim.link.line == digest] or undecided or jobs:
+                yield number, jobs
+
+
+def _unconverted(place: Place) -> Diagnostic:
+    message = f"meshcron does not notice edits of {_described(place)}, because an earlier version took it over"
+    return Diagnostic(message, take_over_command(*place))
+
+
+def _described(place: Place) -> str:
+    return place[1] or f"the crontab of {place[0]}"
 
 
 def _replace(place: Place, old: bytes, new: bytes) -> None:

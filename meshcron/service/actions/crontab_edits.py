@@ -20,7 +20,7 @@ from meshcron.service.service import Service
 from meshcron.text.cron.taken_lines import entries
 
 OTHERS_MAX = 100
-"""How many of the lines that stay with cron a link remembers. The rest count as new."""
+"""How many lines without a job a link remembers. The rest count as new."""
 
 _NOT_FROM_LINE = frozenset({"name", "metadata", "tags", "disabled", "standalone", "timezone"})
 
@@ -42,14 +42,12 @@ class LineLinks:
     async def compare_with_machine(self) -> None:
         place = self._place
         if self._is_take_over and self._is_linked and (not place.file if place.user else is_system_file(place.file)):
-            self.is_followed = await self._service.active_lines(place) == frozenset(self._active(self.entries))
+            active = frozenset(entry.digest for entry in self.entries.values() if not entry.is_taken)
+            self.is_followed = await self._service.active_lines(place) == active
 
     def leave(self, numbers: Iterable[int]) -> None:
-        """Note the lines that stay with cron."""
-        self._others = tuple(sorted(set(self._active(numbers)))[:OTHERS_MAX])
-
-    def _active(self, numbers: Iterable[int]) -> Iterator[str]:
-        return (self.entries[at].digest for at in numbers if not self.entries[at].is_taken)
+        """Note the lines that no job replaces."""
+        self._others = tuple(sorted({self.entries[number].digest for number in numbers})[:OTHERS_MAX])
 
     def edited(self, job: Job, number: int, given: JsonObject) -> Job:
         """The job with what has changed in `given`, the body of its line, since a take-over. Raises InvalidRequest."""
@@ -59,10 +57,8 @@ class LineLinks:
             or (link.user, link.file) != (self._place.user, self._place.file)
         ):
             return job
-        digests = _digests(given)
+        digests = self._fields(link, number, given)
         changed = {key for key in digests | link.fields if digests.get(key) != link.fields.get(key)}
-        if self.entries[number].is_unchanged:  # the machine's variables or a secret may have changed instead
-            changed &= {"description"}
         patch = _patch(given, changed | {key for key in digests if key.startswith("secrets.") and "command" in changed})
         if "env.CRON_TZ" in changed:
             patch["timezone"] = given["timezone"]
@@ -75,13 +71,26 @@ class LineLinks:
             raise InvalidRequest("line", why, "change the job, or delete it")
         return edited
 
+    def _fields(self, old: Link | None, number: int, given: JsonObject) -> dict[str, str]:
+        """Of an unchanged line, only the comment can differ. The machine's variables and the secrets do not count."""
+        digests = _digests(given)
+        if not (old and old.names and self.entries[number].matches(old)):
+            return digests
+        kept = {key: digest for key, digest in old.fields.items() if key != "description"}
+        return dict(sorted((kept | {key: digests[key] for key in digests.keys() & {"description"}}).items()))
+
     def linked(self, job: Job, number: int, given: JsonObject) -> Job:
         """The job with the link to its line. A take-over ends the pause that the crontab has caused."""
         if not self._is_linked:
             return job
         entry, old = self.entries[number], link_of(job)
-        link = replace(self._place, line=entry.digest, fields=_digests(given))
-        link = replace(link, others=tuple(other for other in self._others if other != entry.digest))
+        link = replace(
+            self._place,
+            line=entry.digest,
+            settings=entry.settings,
+            fields=self._fields(old, number, given),
+            others=self._others,
+        )
         if self._is_take_over:
             is_required = (self.is_followed or bool(old and old.is_required)) and not is_managed(job)
             names = tuple(dict.fromkeys((entry.name or job.name, job.name)))

@@ -42,7 +42,7 @@ async def _check_no_new_line(service: Service, name: str, link: Link) -> None:
         return
     if (active := await service.active_lines(link)) is None:
         raise Conflict("name", f"cannot read the crontab of {name!r} on {link.machine}", "try again when it is online")
-    if active.difference(link.others):
+    if link.line in active or active.difference(link.others):
         why = f"the crontab of {name!r} has a new active line, so cron may do the same work"
         raise Conflict(
             "name", why, f"delete that line, or on {link.machine}: {take_over_command(link.user, link.file)}"

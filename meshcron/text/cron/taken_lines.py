@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import NamedTuple
 
+from meshcron.domain.model import Link
 from meshcron.text import secret_variables
 from meshcron.text.cron.crontab import BYTE_ORDER_MARK, SETTING, TAKEN_LINE, TAKEN_OVER, ignored_because, read
 from meshcron.text.cron.crontab_schedules import Dialect
@@ -29,6 +30,8 @@ class Entry(NamedTuple):
     is_taken: bool
     seal: str
     """A digest of the line and the settings above it. It covers passwords, so it must never leave the crontab."""
+    settings: str
+    """A digest of the settings above it, without their passwords."""
     name: str = ""
     name_seal: str = ""
     """The seal that the line had when its name was written."""
@@ -36,6 +39,10 @@ class Entry(NamedTuple):
     @property
     def is_unchanged(self) -> bool:
         return self.seal == self.name_seal
+
+    def matches(self, link: Link | None) -> bool:
+        """Whether the line is what a job has taken over. An earlier crontab that was restored has valid seals too."""
+        return self.is_unchanged and (not link or (link.line, link.settings) == (self.digest, self.settings))
 
     @property
     def digest(self) -> str:
@@ -49,7 +56,7 @@ def entries(text: str) -> dict[int, Entry]:
     A name belongs to the line below it, unless another line has its seal: a tool may have sorted the file, or added the
     original of a taken line. Such an active copy gets the name, because cron runs it.
     """
-    found, below, settings = dict[int, Entry](), dict[int, tuple[str, str]](), hashlib.sha256()
+    found, below, settings, public = dict[int, Entry](), dict[int, tuple[str, str]](), "", ""
     lines = text.removeprefix(BYTE_ORDER_MARK).split("\n")
     for number, raw in enumerate(lines, 1):
         line = TAKEN_LINE.sub("", raw).strip()
@@ -57,14 +64,14 @@ def entries(text: str) -> dict[int, Entry]:
             below[number + 1] = comment[1], comment[2] or ""
         elif (is_taken := bool(TAKEN_LINE.match(raw))) or (line and not line.startswith("#")):
             if not is_taken and SETTING.fullmatch(line):
-                settings.update(f"{line}\n".encode(errors="replace"))
+                settings, public = _digest(settings + line), _digest(public + secret_variables.hidden(line))
                 continue
             end = number
             while end < min(len(lines), number + CONTINUED_MAX) and lines[end - 1].endswith(
                 "\\"
             ):  # BusyBox continues the line
                 end += 1
-            found[number] = Entry(line, is_taken, _digest(f"{settings.hexdigest()}{line}{lines[number:end]}"))
+            found[number] = Entry(line, is_taken, _digest(f"{settings}{line}{lines[number:end]}"), public)
     claimed = {at for at, (_, seal) in below.items() if at in found and found[at].seal == seal}
     free = defaultdict[str, list[int]](list)
     for at in sorted(found.keys() - claimed, key=lambda at: (not found[at].is_taken, -at)):  # active lines are last

@@ -217,7 +217,7 @@ def test_an_anacrontab_cannot_be_taken_over_but_can_be_given_back(machine: Machi
     machine.file.write_text(text)
     assert "is an anacrontab" in machine.import_(str(machine.file), "--take-over", code=2)
     machine.file.write_text(text.replace("@", f"{TAKEN_OVER}@"))
-    assert "no job matches" in give_back(machine)
+    assert "cannot disable the jobs" in give_back(machine)
     assert machine.file.read_text() == text
 
 

@@ -143,7 +143,7 @@ def test_a_job_that_an_earlier_release_imported_with_its_password_is_found(admin
     [line] = plan(admin, text, take_over=True)
     assert (line["kind"], line["job"]["name"], secrets(admin)) == ("same", "old", {})
     assert ("every viewer can read PGPASSWORD" in str(line), "hunter2" in str(line)) == (True, False)
-    assert matches(admin, text.replace("hunter2", "swordfish"), take_over=True) == [("left", None)]
+    assert matches(admin, text.replace("hunter2", "swordfish"), take_over=True) == [("left", "old")]
 
 
 def test_a_job_is_found_whose_password_the_user_has_made_a_secret(admin, cluster):
