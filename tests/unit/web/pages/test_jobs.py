@@ -104,3 +104,10 @@ def test_markup_in_a_description_is_escaped(admin, cluster):
     for path in ("/ui/jobs/a", "/ui/jobs/a/edit"):
         html = page(admin, path)
         assert ("&lt;/textarea&gt;&lt;script&gt;alert(" in html, EVIL in html) == (True, False)
+
+
+def test_the_list_shows_and_finds_the_unix_user_of_a_job(admin, cluster):
+    cluster.add_job("a", run_as_user="zelda")
+    cluster.add_job("b")
+    assert re.findall(r"<small> as (\w+)</small>", page(admin, "/ui/jobs")) == ["zelda"]
+    assert list(listed(admin, "/ui/jobs?q=zelda")) == ["a"]
