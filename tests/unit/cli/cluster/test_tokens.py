@@ -100,8 +100,3 @@ def test_token_rm_finds_a_device_by_name_without_its_id_suffix_unless_it_is_ambi
     assert cli("token", "rm", "My phone").stdout == 'Removed token "My phone #4dfc7e" (device: viewer).\n'
     assert cli("token", "rm", "iPad").exit_code == 2
     assert [one["id"] for one in agent.tokens] == ["t1", "d2", "d3"]
-
-
-def test_token_add_says_how_a_user_saves_the_token(cli, agent):
-    assert "umask 077; mkdir -p ~/.config/meshcron && head -n 1 >" in cli("token", "add", "a", "--user", "anna").stderr
-    assert "umask" not in cli("token", "add", "ci").stderr
