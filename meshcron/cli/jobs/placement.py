@@ -44,7 +44,7 @@ def default_place(client: Client, job: Job, replaced: Job | None) -> Job:
     names = machines(client)
     if len(names) == 1:  # as under cron, the job does not spread to machines that join later
         return {"tags": {HOST_TAG: names[0]}}
-    if job.get("on_parent"):
+    if job.get("on_parent") or client.is_limited:  # the agent chooses a user's only machine, or names the choices
         return {}
     if _on_a_terminal():
         return _ask_where(client, job, names)

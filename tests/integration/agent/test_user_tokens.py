@@ -92,6 +92,19 @@ def test_each_user_imports_runs_and_sees_only_their_own_jobs(agent, site, tmp_pa
     assert agent.jobs() == ["daemon-one", "daemon-web", "nobody-one", "nobody-web", "scripted"]
 
 
+def test_the_commands_for_tokens_say_how_to_save_one_and_which_jobs_remain(agent):
+    def token(*args):
+        return CliRunner().invoke(root, ["token", *args, "--data-dir", str(agent.directory)]).stderr
+
+    nobody = User(agent, "nobody")
+    nobody("add", "left", "@yearly", "--", "true")
+    nobody("add", "off", "@yearly", "--disabled", "--", "true")
+    assert nobody("add x @yearly --skip holidays -- true", code=2).endswith("'holidays'; ask an admin\n")
+    assert "(umask 077; mkdir -p ~/.config/meshcron && head" in token("add", "second", "--user", "nobody")
+    assert token("rm", "second") == ""
+    assert 'these jobs still run as nobody: left. Disable or delete them; "meshcron ls --user' in token("rm", "nobody")
+
+
 def test_a_user_whose_jobs_all_hang_delays_nobody_else(agent):
     hanging, other = User(agent, "daemon"), User(agent, "nobody")
 

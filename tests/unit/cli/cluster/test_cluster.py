@@ -192,35 +192,11 @@ def test_members_rm_with_the_url_option_needs_no_local_agent(cli: Any, agent: An
     assert (result.exit_code, result.stderr) == (0, "")
 
 
-def test_members_suggests_invite_for_a_single_machine(cli: Any) -> None:
-    """If the cluster has one machine, `members` prints the next step on stderr."""
-    result = cli("members")
-    assert "has one machine" in result.stderr
-    assert "meshcron invite" in result.stderr
-
-
-def test_status_notes_like_doctor_that_a_second_server_cannot_take_over(cli: Any, agent: Any) -> None:
-    agent.members = [member("one"), member("two", voter=False), member("three", voter=False) | {"role": "worker"}]
-    assert "one is the only voter: if it fails, two cannot take over" in cli("status").stderr
-
-
-def test_the_cli_advises_adding_a_third_machine_to_a_cluster_of_two_with_one_voter(cli: Any, agent: Any) -> None:
-    """A cluster of two machines looks redundant, but depends on its only voter. `status` and `members` print this
-    advice on stderr."""
-    expected = 'only "one" is a voter, so only standalone jobs start while it is offline; add a third machine'
-    # The advice is omitted with `--json`, with zero or two voters, with a third machine, or if a machine is leaving.
-    for votes, expected_count in (
-        ((True, False), 1),
-        ((True, True), 0),
-        ((False, False), 0),
-        ((True, False, False), 0),
-    ):
-        agent.members = [member(name, voter=vote) for name, vote in zip(("one", "two", "three"), votes, strict=False)]
-        for command in ("status", "members"):
-            assert cli(command).stderr.count(expected) == expected_count
-            assert cli(command, "--json").stderr == ""
-    agent.members = [member("one"), member("two", Status=2, voter=False)]
-    assert expected not in cli("members").stderr
+@pytest.mark.parametrize("others", [(), ("two",)])
+@pytest.mark.parametrize("command", ["members", "status"])
+def test_only_doctor_advises_more_machines(cli, agent, command, others):
+    agent.members = [member("one"), *(member(name, voter=False) for name in others)]
+    assert cli(command).stderr == ""
 
 
 def test_the_leave_command_tells_the_user_to_check_the_removal_on_another_machine(cli: Any, agent: Any) -> None:
