@@ -259,9 +259,12 @@ def test_the_import_keeps_commands_that_dkron_ran_as_written(cluster: Cluster) -
     assert [each["command"] for each in cluster.jobs().values()] == [one["command"] for one in configs]
 
 
-def test_the_plan_proposes_a_umask_only_for_commands(cluster: Cluster) -> None:
-    assert "umask" not in cluster.import_(job("a", executor="http", executor_config=REQUEST), "--dry-run")
-    assert "meshcron set JOB --umask 022" in cluster.import_(job("a"), "--dry-run")
+def test_an_imported_command_keeps_the_umask_of_dkron(cluster: Cluster) -> None:
+    """A job that meshcron itself has listed keeps its own umask, also the default."""
+    jobs = [job("a"), job("b", executor="http", executor_config=REQUEST), job("c", umask="027")]
+    assert "umask 0" not in cluster.import_([*jobs, job("d", crontab_days=False)])
+    umasks = {name: each.get("umask") for name, each in cluster.jobs().items()}
+    assert umasks == {"a": "022", "b": None, "c": "027", "d": None}
 
 
 def test_passwords_that_a_command_assigns_become_secrets(cluster: Cluster) -> None:
