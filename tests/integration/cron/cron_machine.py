@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from tests.integration.agent.real_agent import RealAgent, environment
+from tests.integration.agent.real_agent import RealAgent, environment, wait_for
 from tests.netns.network import why_not
 
 CRON = Path("/usr/local/lib/debian-cron")
@@ -37,7 +39,8 @@ class CronMachine:
     Each mail becomes a file `out/mail.PID`.
     """
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, *options: str, wrapper: Sequence[str] = ()) -> None:
+        """The agent gets `options`, and `wrapper` starts it."""
         self.root = root
         for name in ("etc/cron.d", "spool/cron/crontabs", "run", "out", "home/root", "home/alice"):
             (root / name).mkdir(parents=True)
@@ -58,13 +61,21 @@ class CronMachine:
         self._unshare = ["unshare", "--mount", "--net", "--propagation", "private", "sh", "-c", MOUNT, str(root)]
         as_service = ["setpriv", "--clear-groups", "sh", "-c", 'umask 077; exec "$@"', "sh"]
         self.agent = RealAgent(
-            root / "data", "--run-as=alice", "--run-as=homeless", before=[*self._unshare, *as_service]
+            root / "data",
+            "--run-as=alice",
+            "--run-as=homeless",
+            *options,
+            before=[*self._unshare, *wrapper, *as_service],
         )
 
     def write(self, name: str, text: str, mode: int = 0o644) -> None:
         (self.root / name).parent.mkdir(parents=True, exist_ok=True)
         (self.root / name).write_text(text)
         (self.root / name).chmod(mode)
+
+    def append(self, name: str, text: str) -> None:
+        with (self.root / name).open("a") as file:
+            file.write(text)
 
     def write_crontab(self, user: str, text: str) -> None:
         """Install a user's crontab with the owner and mode that cron requires."""
@@ -84,11 +95,23 @@ class CronMachine:
     def meshcron(self, *args: str) -> str:
         return self._beside_the_agent(sys.executable, "-m", "meshcron", *args)
 
-    def api(self, method: str, path: str) -> str:
-        header = f"Authorization: Bearer {self.agent.token}"
-        return self._beside_the_agent(
-            "curl", "-fsS", "--noproxy", "*", "-X", method, "-H", header, self.agent.url + path
-        )
+    def api(self, method: str, path: str, body: object = None) -> str:
+        options = ["-X", method, "-H", f"Authorization: Bearer {self.agent.token}"]
+        options += ["--json", json.dumps(body)] if body else []
+        return self._beside_the_agent("curl", "-fsS", "--noproxy", "*", *options, self.agent.url + path)
+
+    def result(self, job: str) -> dict[str, Any]:
+        """Wait for the end of a job's only execution, and return its record."""
+
+        def ended() -> list[dict[str, Any]]:
+            return [
+                each
+                for each in json.loads(self.api("GET", f"/v1/jobs/{job}/executions"))
+                if each["exit_code"] is not None or each["reason"]
+            ]
+
+        wait_for(ended, f"the result of {job}", 60)
+        return ended()[0]
 
     def _beside_the_agent(self, *command: str) -> str:
         assert self.agent.process is not None
@@ -100,14 +123,14 @@ class CronMachine:
 
 
 @contextmanager
-def cron_machine() -> Iterator[CronMachine]:
+def cron_machine(*options: str, wrapper: Sequence[str] = ()) -> Iterator[CronMachine]:
     """A machine for one test. Skips the test without cron or without the privileges for namespaces."""
     if reason := why_not():
         pytest.skip(reason)
     if not CRON.exists():
         pytest.skip(f"needs Debian's package cron in {CRON}")
     with tempfile.TemporaryDirectory() as root:  # other users cannot enter pytest's directories
-        machine = CronMachine(Path(root))
+        machine = CronMachine(Path(root), *options, wrapper=wrapper)
         try:
             yield machine
         finally:

@@ -80,7 +80,7 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
     as_bob = launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd="")
     plan = planner.plan(as_bob, DIRECTORY, User.named("bob"))
     assert plan.argv[:6] == ["/bin/sh", "-c", THROUGH_PROGRAM, DIRECTORY, "/", TOOLS.setpriv]
-    assert {"--reuid=1001", "--regid=1002", "--init-groups"} < set(plan.argv)
+    assert {"--reuid=bob", "--regid=+1002", "--init-groups"} < set(plan.argv)
     assert plan.argv[-4:] == ["--", "/bin/sh", "-c", ". /proc/self/fd/3"]
     assert plan.env == {}
     assert not any("LD_PRELOAD" in argument for argument in plan.argv)
@@ -212,6 +212,13 @@ def test_the_setpriv_of_busybox_counts_as_missing(tmp_path: Path, version_text: 
     program.write_text(f"#!/bin/sh\necho {version_text}\n")
     program.chmod(0o755)
     assert Tools.found(str(tmp_path)).setpriv == (str(program) if is_usable else "")
+
+
+@pytest.mark.parametrize("passes", [False, True])
+def test_capabilities_are_dropped_only_if_the_agent_would_pass_some_on(passes):
+    """The option fails with util-linux before 2.37 if the kernel knows more capabilities."""
+    planner = Planner(RunAsPolicy(("alice",)), ROOT, Tools(TOOLS.setpriv, "", "", passes_capabilities=passes))
+    assert ("--inh-caps=-all" in planner.plan(launch(run_as_user="alice"), DIRECTORY, ALICE).argv) == passes
 
 
 def test_a_process_limit_cannot_be_set_for_a_job_that_runs_as_root() -> None:
