@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import base64
 import json
-import random
 import re
 import shlex
+import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from meshcron.text.cron.cron_environment import variables
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.cron.cron_machine import SYSTEMD, CronMachine, cron_machine
 
@@ -82,11 +81,25 @@ def machine() -> Iterator[CronMachine]:
         yield made
 
 
-def test_a_crontab_line_keeps_its_environment_after_take_over(machine: CronMachine) -> None:
+@pytest.mark.parametrize(
+    ("debian", "setting", "umasks"),
+    [
+        (12, "", ("0022", "0022")),
+        (13, "027", ("0027", "0007")),
+        pytest.param(13, "", ("0022", "0002"), marks=pytest.mark.nightly),
+    ],
+)
+def test_a_crontab_line_keeps_its_environment_after_take_over(
+    machine: CronMachine, debian: int, setting: str, umasks: tuple[str, str]
+) -> None:
     """A crontab line is imported with `--take-over`. It runs in the same environment as under the real cron, except for
-    the differences that the import prints. The import also suggests a command, which makes meshcron mail the job's
+    the differences that the manual lists. The import also suggests a command, which makes meshcron mail the job's
     output as cron did."""
     probe = partial(probe_command, machine)
+    if debian == 13:
+        machine.use_pam_of_debian_13(setting)
+    machine.write("etc/security/pam_env.conf", "DUMPS DEFAULT=@{HOME}/dumps\n")
+    machine.write("etc/security/limits.conf", "@db soft nofile 900\n")
     machine.write("etc/environment", ENVIRONMENT)
     machine.write("etc/default/locale", '# written by update-locale\nLANG="C.UTF-8"\nLC_TIME=POSIX\n')
     machine.write(
@@ -121,35 +134,40 @@ def test_a_crontab_line_keeps_its_environment_after_take_over(machine: CronMachi
         for name, seen in under_cron.items()
     }
     assert differences == {
-        "root": {"$USER", "$PATH", "groups"},
-        "homeless": {"$USER", "$PATH", "directory", "$PWD"},
+        "root": {"$USER", "groups"},
+        "homeless": {"$USER", "directory", "$PWD"},
         "system": {"$USER"},
         "input": {"$USER", "groups"},
-        "alice": {"$USER", "$PATH"},
+        "alice": {"$USER"},
         "settings": set(),
     }
-    for listed in ("USER is", "without a PATH", "groups of the agent", "home directory is missing", "MESHCRON_COLOR"):
-        assert listed in plan
+    assert ("MESHCRON_COLOR" in plan, plan.count("nofile of limits.conf")) == (True, 2)
+    assert (taken_over["root"]["umask"][0], taken_over["alice"]["umask"][0]) == umasks
     last = taken_over["settings"]
-    assert (last["groups"], last["umask"], last["stdin"]) == ({"4001", "4100", "4101"}, ("0022", "0o644"), "one\ntwo\n")
+    assert (last["groups"], last["$DUMPS"], last["stdin"]) == (
+        {"4001", "4100", "4101"},
+        f"{machine.root}/home/alice/dumps",
+        "one\ntwo\n",
+    )
     assert (last["$LANG"], last["$MAILTO"]) == ("C.UTF-8", "ops@example.org")
 
 
-def test_environment_files_are_parsed_like_pam_env_parses_them(machine: CronMachine) -> None:
-    """meshcron and the real cron get the same variables from two files of random lines, which contain all special
-    characters."""
-    rng = random.Random(33)
-    starts = ["V{}=", "V{}=", "V{}=", " V{}=", "export V{}=", "export  V{}=", "V{} =", "V{}", "#V{}=", "\ufeffV{}=", ""]
-    fragments = [*"\"\"''#\\\\ \t\r=$aä", "b c"]
+def test_every_route_of_an_import_gets_the_same_session(machine: CronMachine) -> None:
+    """Root asks PAM on this machine or through the agent, and a user asks it without root. cron has -P, as on Ubuntu."""
+    machine.use_pam_of_debian_13("027")
+    machine.write("etc/environment", "PATH=/snap/bin:/bin\nA=1\nXDG_RUNTIME_DIR=/run/user/0\n")
+    machine.write("etc/default/cron", 'EXTRA_OPTS="-P"\n')
+    machine.write("etc/cron.d/app", "@daily root a\n")
+    machine.write_crontab("alice", "@daily b\n")
+    machine.agent.start()
 
-    def line() -> str:
-        start = rng.choice(starts).format(rng.randrange(300))
-        return start + "".join(rng.choices(fragments, k=rng.randrange(6)))
+    def planned(*options: str) -> list[tuple[str, dict[str, str]]]:
+        plans = json.loads(machine.meshcron("import", "crontab", "--dry-run", "--json", *options))
+        return [(line["job"]["umask"], line["job"]["env"]) for plan in plans for line in plan["lines"]]
 
-    texts = ["\n".join(line() for _ in range(400)) + "\nVEND=1" for _ in range(2)]
-    machine.write("etc/environment", texts[0])
-    machine.write("etc/default/locale", texts[1])
-    machine.write("etc/cron.d/app", f"@reboot root {probe_command(machine, 'root')}\n")
-    seen = {key[1:]: value for key, value in run_cron(machine, 1)["root"].items() if key.startswith("$V")}
-    assert len(seen) > 100
-    assert {name: value for name, value in variables(texts).items() if name.startswith("V")} == seen
+    env = {"PATH": "/snap/bin:/bin", "A": "1"}
+    assert planned("--all-agents") == planned("--system") + planned("--user", "alice") == [("027", env), ("007", env)]
+    as_alice = "import os; from meshcron import pam; os.setuid(4001); print(pam.ask('session', 'alice', 60))"
+    assert json.loads(machine.run(sys.executable, "-c", as_alice)) == {
+        "alice": {"umask": "007", "env": env, "limits": []}
+    }

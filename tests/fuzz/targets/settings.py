@@ -13,7 +13,6 @@ from meshcron.daemon import hosts_file
 from meshcron.errors import MeshcronError
 from meshcron.formats.env_file import env_file
 from meshcron.service.schema import fields
-from meshcron.text.cron import cron_environment
 from tests.fuzz.target import Target, text_of, text_seeds
 
 EXAMPLE_CONFIGURATION = Path(__file__).parents[3] / "conf/meshcron.toml"
@@ -30,11 +29,10 @@ def check_configuration(data: bytes) -> bool:
 
 
 def check_system_file(data: bytes) -> bool:
-    """Read the input as a unit, as cron's environment, as /etc/hosts, and as the variables of a job."""
+    """Read the input as a unit, as /etc/hosts, and as the variables of a job."""
     text = text_of(data).replace("EnvironmentFile", "")  # the parser would read the file that it names
     unit.agent_arguments(text, unit.environment(text))
     unit.fingerprint(text)
-    cron_environment.variables([text])
     with patch.object(hosts_file, "HOSTS_FILE", SimpleNamespace(read_text=lambda **_: text)):
         hosts_file.full_names("web1")
     _check_variables(text)
@@ -78,6 +76,6 @@ TARGETS = {
     "system_files": Target(
         check_system_file,
         text_seeds(SYSTEM_FILES),
-        ["formats.env_file", "cli.machine.unit", "text.cron.cron_environment", "daemon.hosts_file"],
+        ["formats.env_file", "cli.machine.unit", "daemon.hosts_file"],
     ),
 }

@@ -10,7 +10,6 @@ import pytest
 
 from meshcron.cli.base.failures import JOB_FAILED, Failure
 from meshcron.cli.files import crontabs, take_over
-from meshcron.text.cron import cron_environment
 from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.integration.cli.real_api import Cli, api, cli, data  # noqa: F401
 
@@ -132,18 +131,6 @@ def test_a_named_file_that_cron_skips_is_refused(machine: Machine, monkeypatch: 
     assert "copy it to another directory" in machine.import_(str(file), "--dialect", "debian", code=2)
 
 
-def test_a_variable_of_the_machine_that_is_not_text_stops_an_import_but_no_give_back(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (file := machine.file.with_name("environment")).write_bytes(b"C=\xfc\n")
-    monkeypatch.setattr(crontabs, "ENVIRONMENT_FILES", [str(file)])
-    monkeypatch.setitem(cron_environment.FILES, "debian", (str(file),))
-    give_back(machine, "--dialect", "debian")
-    printed = machine.import_(str(machine.file), "--user", "root", "--dialect", "debian", "--take-over", code=2)
-    assert f"the variable C of {file} is not UTF-8 text" in printed
-    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
-
-
 def test_jobs_stay_enabled_if_give_back_cannot_write_the_crontab(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -245,11 +232,7 @@ def test_a_crontab_import_copies_environment_variables_only_for_the_local_machin
 ) -> None:
     """Cron passes the variables of the machine's environment file to its jobs, so the import copies them. If `--agent`
     names another machine, the local file does not apply, and nothing is copied."""
-    file = machine.file.with_name("environment")
-    # As in cron, the byte order mark hides A, and the carriage return is part of B.
-    file.write_bytes(b"\xef\xbb\xbfA=1\nB=2\r\nLANG=\xc3\xbc\n")
-    monkeypatch.setattr(crontabs, "ENVIRONMENT_FILES", [str(file)])
-    monkeypatch.setitem(cron_environment.FILES, "debian", (str(file),))
+    monkeypatch.setattr(crontabs, "_local_sessions", lambda users: {"root": {"env": {"B": "2\r", "LANG": "ü"}}})
     give_back(machine)
     machine.file.write_text("@daily other\n")
     printed = machine.import_(str(machine.file), "--user", "root", "--dialect", "debian", *options)

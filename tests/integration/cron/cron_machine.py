@@ -73,6 +73,11 @@ class CronMachine:
         (self.root / name).write_text(text)
         (self.root / name).chmod(mode)
 
+    def use_pam_of_debian_13(self, umask: str = "") -> None:
+        """Debian 13 adds pam_umask, and builds it with the option `usergroups` as the default."""
+        self.append("etc/pam.d/common-session-noninteractive", "session optional pam_umask.so usergroups\n")
+        self.write("etc/login.defs", f"UMASK {umask}\n" if umask else "")
+
     def append(self, name: str, text: str) -> None:
         with (self.root / name).open("a") as file:
             file.write(text)
@@ -93,12 +98,12 @@ class CronMachine:
                 cron.kill()
 
     def meshcron(self, *args: str) -> str:
-        return self._beside_the_agent(sys.executable, "-m", "meshcron", *args)
+        return self.run(sys.executable, "-m", "meshcron", *args)
 
     def api(self, method: str, path: str, body: object = None) -> str:
         options = ["-X", method, "-H", f"Authorization: Bearer {self.agent.token}"]
         options += ["--json", json.dumps(body)] if body else []
-        return self._beside_the_agent("curl", "-fsS", "--noproxy", "*", *options, self.agent.url + path)
+        return self.run("curl", "-fsS", "--noproxy", "*", *options, self.agent.url + path)
 
     def result(self, job: str) -> dict[str, Any]:
         """Wait for the end of a job's only execution, and return its record."""
@@ -113,7 +118,8 @@ class CronMachine:
         wait_for(ended, f"the result of {job}", 60)
         return ended()[0]
 
-    def _beside_the_agent(self, *command: str) -> str:
+    def run(self, *command: str) -> str:
+        """Run a command beside the agent, and return its output."""
         assert self.agent.process is not None
         args = ["nsenter", "--mount", "--net", f"--target={self.agent.process.pid}", *command]
         env = environment(MESHCRON_DATA_DIR=str(self.agent.directory), PATH=f"{CRON}/usr/bin:{os.environ['PATH']}")

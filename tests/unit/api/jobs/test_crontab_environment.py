@@ -22,22 +22,64 @@ def remarks(client: Client, text: str, **more: Any) -> list[str]:
 
 
 def test_import_copies_the_environment_variables_of_the_machine(admin: Client, cluster: FakeCluster) -> None:
-    """An imported job gets the variables of /etc/environment, except HOME and PATH. The crontab's own variables take
+    """An imported job gets the variables of /etc/environment, except HOME. The crontab's own variables take
     precedence. A variable whose name is invalid or reserved is skipped, and the response says so."""
-    machine = {"LANG": "de_DE.UTF-8", "A": "1", "HOME": "/x", "PATH": "/snap/bin", "MESHCRON_URL": "x", "1B": "2"}
+    machine = {
+        "LANG": "de_DE.UTF-8",
+        "A": "1",
+        "B": "",
+        "HOME": "/x",
+        "PATH": "/snap/bin",
+        "MESHCRON_URL": "x",
+        "1B": "2",
+    }
     assert remarks(admin, 'MAILTO=""\nA=2\n@daily x\n', environment=machine) == [
-        "copied once from /etc/environment and /etc/default/locale, and visible to viewers: LANG",
+        "copied once from the machine's settings, and visible to viewers: B",
         "not copied, because a job cannot have such a variable: 1B, MESHCRON_URL",
-        "the machine's PATH is not copied. If cron uses it, as on Ubuntu: meshcron set NAME --env PATH=/snap/bin",
     ]
     job = cluster.views["x-agent1"].job
-    assert (job.env, job.umask, job.cwd) == ({"A": "2", "LANG": "de_DE.UTF-8", "MAILTO": ""}, "022", "")
+    env = {"A": "2", "B": "", "LANG": "de_DE.UTF-8", "MAILTO": "", "PATH": "/snap/bin"}
+    assert (job.env, job.umask, job.cwd) == (env, "022", "")
+
+
+def test_each_line_gets_the_session_of_its_user(admin, cluster):
+    sessions = {
+        "root": {"umask": "027", "env": {"PATH": "/bin", "LANG": "C"}},
+        "anna": {"umask": "002", "env": {"PATH": "/bin"}, "limits": ["nofile"]},
+        "bob": None,
+    }
+    text = "@daily root a\n@daily anna b\n@daily bob c\nPATH=/opt\n@daily root d\n"
+    lines = [line for line in imported(admin, text, sessions=sessions) if line["job"]]
+    assert [(line["job"]["umask"], line["job"].get("env")) for line in lines] == [
+        ("027", {"PATH": "/bin", "LANG": "C"}),
+        ("002", {"PATH": "/bin"}),
+        ("022", None),
+        ("027", {"PATH": "/opt", "LANG": "C"}),
+    ]
+    found = [("nofile of limits.conf" in str(line), "copied" in str(line)) for line in lines]
+    assert found == [(False, False), (True, False), (False, True), (False, False)]
+
+
+def test_a_repeated_import_prints_the_command_that_gives_a_job_the_umask_and_path_of_cron(admin):
+    imported(admin, "@daily x\n", user="root")
+    found = remarks(admin, "@daily x\n", sessions={"root": {"umask": "027", "env": {"PATH": "/bin"}}})
+    assert "Try: meshcron set x-agent1 --umask 027 --env PATH=/bin" in str(found)
+
+
+def test_a_variable_of_the_machine_that_is_not_text_stops_the_import_of_a_line(admin):
+    [line] = imported(admin, "@daily x\n", user="root", sessions={"root": {"env": {"C": "\ufffd"}}})
+    assert (line["kind"], "variable C is not UTF-8" in line["remarks"][0]) == ("error", True)
+
+
+@pytest.mark.parametrize("session", [1, {"umask": 22}, {"umask": "8"}, {"env": []}, {"limits": "a"}, {"limits": [{}]}])
+def test_an_invalid_session_is_refused(admin, session):
+    assert admin("POST", "/v1/import", {"crontab": "", "sessions": {"root": session}}).status == 400
 
 
 def test_import_does_not_copy_machine_variables_that_are_unknown_or_that_cron_does_not_use(
     admin: Client, cluster: FakeCluster
 ) -> None:
-    assert "/etc/default/locale are not copied" in remarks(admin, "@daily x\n", environment=None)[0]
+    assert "variables are not copied" in remarks(admin, "@daily x\n", environment=None)[0]
     remarks(admin, "@daily y\n", environment={"A": "1"}, cron="busybox")
     assert cluster.views["y-agent1"].job.env is None
     assert admin("POST", "/v1/import", {"crontab": "", "environment": "A=1"}).status == 400
