@@ -1,6 +1,8 @@
 """`import crontab --take-over` must not start the lines of a file that cron ignores."""
 
 import os
+import re
+import shutil
 
 import pytest
 
@@ -38,6 +40,17 @@ def test_an_ignored_file_is_taken_over_only_after_it_is_corrected(machine, file,
     file.chmod(0o644)
     machine.import_(*options)
     assert machine.enabled() == ["report", "rotate", "tidy"]
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+@pytest.mark.parametrize(("version", "is_ignored"), [("3.0pl1-162", True), ("", True), ("3.0pl1-197", False)])
+def test_a_setting_without_a_value_is_empty_if_cron_accepts_it(machine, file, monkeypatch, version, is_ignored):  # noqa: F811
+    monkeypatch.setattr(crontabs, "PRINT", re.sub(r"\$\(dpkg-query .*?\)", version, crontabs.PRINT))
+    file.write_text(f"#A=\nMAILTO= \n{LINE}")
+    file.chmod(0o644)
+    printed = machine.import_(os.fspath(file), "--dialect", "debian", "--take-over", code=2 if is_ignored else 0)
+    assert ('because line 2 has no value: write MAILTO=""' in printed) == is_ignored
+    assert ("rotate" in machine.enabled()) != is_ignored
 
 
 def test_an_ignored_file_without_jobs_is_no_error(machine, file):  # noqa: F811

@@ -60,6 +60,21 @@ def test_each_line_gets_the_session_of_its_user(admin, cluster):
     assert found == [(False, False), (True, False), (False, True), (False, False)]
 
 
+@pytest.mark.parametrize(
+    ("cron", "text", "user", "owner"),
+    [
+        ("cronie", "MAILTO=$USER@example.org\n@daily x", "anna", "anna@example.org"),
+        ("cronie", "MAILTO=${LOGNAME}@example.org,a@example.org\n@daily anna x", "", "anna@example.org,a@example.org"),
+        ("cronie", "MAILTO=$NOBODY@example.org\n@daily x", "anna", "refused"),
+        ("debian", "MAILTO=$USER@example.org\n@daily x", "anna", "$USER@example.org"),
+        ("debian", "MAILTO=\n@daily x", "anna", None),
+    ],
+)
+def test_the_owner_of_a_job_is_the_address_that_cron_uses(admin, cron, text, user, owner):
+    line = imported(admin, f"{text}\n", cron=cron, user=user)[-1]
+    assert (line["job"].get("owner_email") if line["job"] else "refused") == owner
+
+
 def test_a_repeated_import_prints_the_command_that_gives_a_job_the_umask_and_path_of_cron(admin):
     imported(admin, "@daily x\n", user="root")
     found = remarks(admin, "@daily x\n", sessions={"root": {"umask": "027", "env": {"PATH": "/bin"}}})
