@@ -58,6 +58,12 @@ OUTPUT_TAIL_BYTES = 4096
 SCHEDULE_SEPARATOR = ";"
 """Separates the cron expressions of a schedule that has several."""
 
+SOURCE = "meshcron.source"
+"""The key in a job's metadata for the source label of the `apply` that owns the job, or of the import that created it.
+
+If a user token has written the job, that user and a line break come first. No label can contain one.
+"""
+
 ROLLBACK_SOURCE = "rollback"
 """The source of the jobs that a user has restored after a rollback of the only voter."""
 

@@ -30,4 +30,5 @@ def ask(question: str, user: str, seconds: float) -> str:
         done = subprocess.run(args, input=PROGRAM.encode(), capture_output=True, env={}, timeout=seconds, check=False)
     except OSError, ValueError, subprocess.TimeoutExpired:
         return ""
-    return "" if done.returncode else done.stdout.decode(errors="replace").splitlines()[-1]  # modules may print too
+    printed = "" if done.returncode else done.stdout.decode(errors="replace")
+    return printed.strip().rpartition("\n")[2]  # a module may print too

@@ -1,17 +1,17 @@
-"""The program `QUESTION SERVICE USER`, which makes the calls to PAM that cron makes. It needs only the standard library."""
+"""The program `account|session SERVICE USER`, which calls PAM as cron does. It needs only the standard library."""
 
 from __future__ import annotations
 
 import ctypes
-import grp
-import itertools
-import json
 import os
-import pwd
-import re
 import sys
-from contextlib import suppress
-from pathlib import Path
+lazy import grp
+lazy import itertools
+lazy import json
+lazy import pwd
+lazy import re
+lazy from contextlib import suppress
+lazy from pathlib import Path
 
 _TTY = 3
 _SILENT, _ESTABLISH_CRED, _DELETE_CRED = 0x8000, 2, 4
@@ -28,6 +28,14 @@ def _start(service: str, user: str) -> tuple[ctypes.CDLL, ctypes.c_void_p]:
         sys.exit(1)
     pam.pam_set_item(handle, _TTY, b"cron")
     return pam, handle
+
+
+def account(service: str, user: str) -> str:
+    """The number that the account check returns."""
+    pam, handle = _start(service, user)
+    result = pam.pam_acct_mgmt(handle, _SILENT)
+    pam.pam_end(handle, result)
+    return str(result)
 
 
 def _pam_variables(service: str, user: str) -> list[str]:
@@ -80,4 +88,4 @@ def session(service: str, user: str) -> str:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(f"\n{session(*sys.argv[2:])}\n")
+    sys.stdout.write(f"\n{(account if sys.argv[1] == 'account' else session)(*sys.argv[2:])}\n")

@@ -1,10 +1,13 @@
 """The account that a job of another user gets, on a machine with its own user database."""
 
 import json
+import os
 import sys
 
+import psutil
 import pytest
 
+from tests.integration.agent.real_agent import wait_for
 from tests.integration.cron.cron_machine import cron_machine
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow]
@@ -43,3 +46,51 @@ def test_a_job_has_the_ids_and_groups_of_its_user_and_nothing_of_another():
         users = ["root", "alice", "alice", "root"]
         found = [output(user, f"/usr/bin/python3 {machine.root}/keys.py {user}") for user in users]
         assert found == ["", "", "", "root"]
+
+
+SHADOW = {
+    "expired": "*:19000:0:99999:7::0:",
+    "left": "*:19000:0:99999:7::19001:",
+    "barred": "*:19000:0:99999:7:::",
+    "stale": "*:0:0:99999:7:::",
+    "inactive": "*:19000:0:1:7:1::",
+    "locked": "!:19000:0:99999:7:::",
+    "leaving": "*:19000:0:99999:7::99999:",
+}
+"""The shadow entry of each user. All have the shell nologin."""
+
+
+@pytest.mark.parametrize("debian", [pytest.param(12, marks=pytest.mark.nightly), 13])
+def test_the_accounts_that_cron_refuses_run_no_imported_job(debian):
+    with cron_machine(*(f"--run-as={user}" for user in SHADOW)) as machine:
+        if debian == 13:
+            machine.use_pam_of_debian_13()
+        for uid, (user, shadow) in enumerate(SHADOW.items(), 4010):
+            machine.append("etc/passwd", f"{user}:x:{uid}:{uid}::/:/usr/sbin/nologin\n")
+            machine.append("etc/shadow", f"{user}:{shadow}\n")
+        machine.append("etc/pam.d/cron", "account required pam_access.so\n")
+        machine.write("etc/security/access.conf", "-:barred root:cron\n")
+        out = machine.root / "out"
+        machine.write("etc/cron.d/app", "".join(f"@reboot {user} touch {out}/{user}\n" for user in SHADOW))
+        with machine.cron() as cron:
+            wait_for(lambda: (out / "leaving").exists() and (out / "locked").exists(), "cron's jobs", 60)
+            wait_for(lambda: not psutil.Process(cron.pid).children(), "the end of cron's jobs", 60)
+        under_cron = set(os.listdir(out))
+
+        machine.agent.start()
+        machine.api("POST", "/v1/notify", {"name": "mail", "kind": "mail", "to": "ops@example.org"})
+        machine.meshcron("import", "crontab", "--system", "--take-over", "--yes")
+        jobs = {job["run_as_user"]: job["name"] for job in json.loads(machine.api("GET", "/v1/jobs"))}
+        for job in jobs.values():
+            machine.api("POST", f"/v1/jobs/{job}/run")
+        results = {user: machine.result(job) for user, job in jobs.items()}
+        assert {user for user, result in results.items() if result["success"]} == under_cron == {"locked", "leaving"}
+        assert "the account 'expired' has expired" in results["expired"]["reason"]
+        assert "PAM does not allow cron jobs of 'barred': permission denied" in results["barred"]["reason"]
+        wait_for(lambda: any("run_as_user" in mail.read_text() for mail in out.glob("mail.*")), "a notification", 60)
+
+        def admin_can_run_as(user):
+            body = {"command": "true", "run_as_user": user, "all": True}
+            return machine.result(json.loads(machine.api("POST", "/v1/exec", body))["name"])["success"]
+
+        assert [admin_can_run_as(user) for user in ("root", "barred", "expired")] == [True, True, False]

@@ -6,6 +6,7 @@ import threading
 
 import pytest
 
+from meshcron import pam
 from meshcron.core.events import ProcessCancelled, ProcessNotStarted
 from meshcron.runtime.processes import user_lookups
 from meshcron.runtime.processes.barrier import boot_us
@@ -125,5 +126,36 @@ def test_a_stopping_agent_starts_a_run_whose_lookup_finishes(play, directory, mo
         threading.Timer(0.05, directory.responds.set).start()
         stage.processes.close()
         assert await written(stage, stage.processes.output_path("a")) == [directory.users["carol"].pw_uid]
+
+    play(scenario, POLICY)
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("program", "expiry_day", "starts"),
+    [
+        pytest.param("print(6)", None, False, id="the directory refuses"),
+        pytest.param("print(7)", -1, False, id="a module refuses"),
+        pytest.param("print(7)", None, True, id="the directory does not send the shadow entry"),
+        pytest.param("print(9)", None, True, id="the directory is unavailable"),
+        pytest.param("import time; time.sleep(600)", -1, True, id="PAM blocks"),
+        pytest.param("import os; os.kill(os.getpid(), 9)", -1, True, id="PAM crashes"),
+        pytest.param("", -1, True, id="PAM exits"),
+    ],
+)
+def test_only_a_decision_of_pam_stops_a_job(play, directory, monkeypatch, program, expiry_day, starts):
+    directory.responds.set()
+    monkeypatch.setattr(pam, "PROGRAM", program)
+    monkeypatch.setattr(pam, "service", lambda: "cron")
+    monkeypatch.setattr(user_lookups, "shadow_expiry_day", lambda name: expiry_day)
+    monkeypatch.setattr(user_lookups, "PAM_SECONDS_MAX", 0.01 if "sleep" in program else 30)
+
+    async def scenario(stage):
+        unchecked = stage.launch("true", "admin", run_as_user="carol")
+        if starts:
+            assert await stage.output("echo ran", run_as_user="carol", checks_account=True) == "ran\n"
+        else:
+            assert "PAM does not allow" in await stage.refused("true", run_as_user="carol", checks_account=True)
+        assert (await stage.ended(unchecked)).exit_code == 0
 
     play(scenario, POLICY)

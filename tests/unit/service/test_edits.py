@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.constants import SOURCE
 from meshcron.domain.model import Job
 from meshcron.service.edits import is_changed_for_rerun, with_current_state
-from meshcron.service.job_metadata import SOURCE
 
 OLD = Job(name="backup", schedule="@daily", command="true")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.runner.specs import launch_of, spec_of
+from meshcron.core.runner.specs import check_of, launch_of, spec_of
 from meshcron.domain.model import Job, Limits
 from meshcron.formats.messages import Order
 from meshcron.text.sizes import size_bytes
@@ -51,3 +51,19 @@ def test_a_job_does_not_read_the_byte_order_mark_of_its_stored_payload() -> None
     times = dict.fromkeys(("scheduled_wall_us", "due_cluster_us", "start_by_cluster_us", "wait_until_cluster_us"), 1)
     order = Order(uid=1, revision=1, attempt=1, **names, **times)
     assert launch_of(order, spec_of(job, 1, 1), "web1").payload == "DELETE FROM old;\n"
+
+
+@pytest.mark.parametrize(
+    ("user", "marks", "is_checked"),
+    [
+        ("anna", {"meshcron.source": "crontab"}, True),
+        ("anna", {"meshcron.source": "anna\n"}, True),
+        ("anna", {"meshcron.source": "files", "meshcron.line": "x"}, True),
+        ("postgres", {"meshcron.source": "files"}, False),
+        ("postgres", None, False),
+        ("", {"meshcron.source": "crontab"}, False),
+    ],
+)
+def test_only_jobs_from_a_crontab_or_a_user_token_get_the_account_check_of_cron(user, marks, is_checked):
+    job = Job(name="a", command="true", run_as_user=user, metadata=marks)
+    assert [build(job, 1, 1).checks_account for build in (spec_of, check_of)] == [is_checked] * 2

@@ -7,8 +7,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
-from meshcron.service.job_metadata import SOURCE
+from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US, SOURCE
 from meshcron.web.pages import jobs
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import EVIL, listed, page, text, words

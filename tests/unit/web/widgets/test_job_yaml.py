@@ -7,7 +7,7 @@ from html import unescape
 import pytest
 from msgspec.structs import replace
 
-from meshcron.service.job_metadata import SOURCE
+from meshcron.domain.constants import SOURCE
 from meshcron.service.schema.forms import job_form
 from meshcron.web.widgets import job_yaml
 from tests.unit.api.api_fake import FakeCluster
