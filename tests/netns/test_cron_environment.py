@@ -152,8 +152,9 @@ def test_a_crontab_line_keeps_its_environment_after_take_over(
     assert (last["$LANG"], last["$MAILTO"]) == ("C.UTF-8", "ops@example.org")
 
 
+@pytest.mark.nightly
 def test_every_route_of_an_import_gets_the_same_session(machine: CronMachine) -> None:
-    """Root asks PAM on this machine or through the agent, and a user asks it without root. cron has -P, as on Ubuntu."""
+    """Root asks PAM directly or through the agent, and a user asks it without root. cron has -P, as on Ubuntu."""
     machine.use_pam_of_debian_13("027")
     machine.write("etc/environment", "PATH=/snap/bin:/bin\nA=1\nXDG_RUNTIME_DIR=/run/user/0\n")
     machine.write("etc/default/cron", 'EXTRA_OPTS="-P"\n')

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
+from meshcron.core.runner import runner
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.commands import JobResponse, PutJob
@@ -22,7 +23,7 @@ from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.builds import Newer, install, release
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.host import Host
-from tests.simulation.scenes import ask, at_end, follower, formed_cluster, led, put, voters_are
+from tests.simulation.scenes import ask, at_end, follower, formed_cluster, led, put, run_now, voters_are
 
 FAIL_OVER_US = 1_500_000
 REJOIN_US = 4 * SECOND_US
@@ -455,3 +456,32 @@ def test_the_protocol_is_not_raised_until_an_offline_old_machine_is_upgraded() -
     world.run_for(15)
     assert protocols(world) == {NEXT.protocol}
     at_end(world)
+
+
+@pytest.mark.slow
+def test_a_run_asks_for_the_account_check_only_when_every_agent_knows_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An agent of the last release drops that field of a Spec, and would then not recognize the Spec's digest."""
+    checks, launch_of = [], runner.launch_of
+
+    def recording(order, spec, *more, **named):
+        checks.append(spec.checks_account)
+        return launch_of(order, spec, *more, **named)
+
+    monkeypatch.setattr(runner, "launch_of", recording)
+    world = Cluster(1)
+    hosts = [world.add({}) for _ in range(3)]
+    for host in hosts:
+        host.facts = {"meshcron.user": "root", "meshcron.run_as": "anna"}
+    hosts[2].build = release(OLDEST)
+    for host in hosts:
+        host.start()
+    voters_are(world, 3)
+    put(world, "backup", "@yearly", run_as_user="anna", metadata={"meshcron.source": "crontab"})
+    run_now(world, "backup")
+    world.run_for(3)
+    assert set(checks) == {False}
+    install(hosts[2], Agent)
+    assert world.run_until(lambda: all(host.agent.state.has_new_rules for host in hosts), 900)
+    run_now(world, "backup")
+    world.run_for(3)
+    assert checks[-1]

@@ -1,7 +1,6 @@
 """The account that a job of another user gets, on a machine with its own user database."""
 
 import json
-import os
 import sys
 
 import psutil
@@ -75,7 +74,7 @@ def test_the_accounts_that_cron_refuses_run_no_imported_job(debian):
         with machine.cron() as cron:
             wait_for(lambda: (out / "leaving").exists() and (out / "locked").exists(), "cron's jobs", 60)
             wait_for(lambda: not psutil.Process(cron.pid).children(), "the end of cron's jobs", 60)
-        under_cron = set(os.listdir(out))
+        under_cron = {file.name for file in out.iterdir()}
 
         machine.agent.start()
         machine.api("POST", "/v1/notify", {"name": "mail", "kind": "mail", "to": "ops@example.org"})

@@ -65,5 +65,5 @@ def test_a_job_does_not_read_the_byte_order_mark_of_its_stored_payload() -> None
     ],
 )
 def test_only_jobs_from_a_crontab_or_a_user_token_get_the_account_check_of_cron(user, marks, is_checked):
-    job = Job(name="a", command="true", run_as_user=user, metadata=marks)
+    job = Job(name="a", schedule="@daily", run_as_user=user, metadata=marks)
     assert [build(job, 1, 1).checks_account for build in (spec_of, check_of)] == [is_checked] * 2
