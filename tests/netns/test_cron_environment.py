@@ -7,7 +7,6 @@ import base64
 import json
 import random
 import re
-import shlex
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -105,8 +104,8 @@ def test_a_crontab_line_keeps_its_environment_after_take_over(machine: CronMachi
     machine.agent.start(**SYSTEMD)
     plan = machine.meshcron("import", "crontab", "--system", "--take-over", "--yes")
     plan += machine.meshcron("import", "crontab", "--user", "alice", "--take-over", "--yes")
-    [command] = re.findall(r"output to ops@example.org\. To keep getting it: meshcron (.*)", plan)
-    machine.meshcron(*shlex.split(command))
+    assert "alice loses cron's mail" in plan
+    machine.meshcron("notify", "add", "me", "me@example.org", "--from", "cron@example.org")
     for job in json.loads(machine.api("GET", "/v1/jobs")):
         assert not job["disabled"]
         machine.api("POST", f"/v1/jobs/{job['name']}/run")

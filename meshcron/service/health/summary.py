@@ -7,8 +7,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from meshcron.containment import attempt, not_shown
-from meshcron.domain.model import notified_receivers
 from meshcron.domain.notices import NAMES_MAX, Message
+from meshcron.domain.subscriptions import subscriptions_of
 from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.health.words import WORDS
 from meshcron.service.service import Service
@@ -27,7 +27,7 @@ def with_statuses(service: Service, message: Message, time: Callable[[int], str]
     troubled = [
         (WORDS.index(status.status), attrs.job.name, status)
         for attrs in jobs
-        if message.receiver in notified_receivers(attrs.job, receivers)
+        if any(subscription.name == message.receiver for subscription in subscriptions_of(receivers, attrs.job))
         and (status := statuses.of(attrs)).needs_attention
     ]
     troubled.sort(key=lambda item: item[:2])

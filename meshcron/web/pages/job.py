@@ -8,10 +8,10 @@ from typing import ClassVar
 from meshcron.containment import Contained
 from meshcron.domain.acknowledgment import mark_of
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES
+from meshcron.domain.subscriptions import subscriptions_of
 from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownJob
 from meshcron.formats.api_constants import ENABLE_PINGS, ping_example
 from meshcron.service.actions.deletion import check_deletion
@@ -114,7 +114,7 @@ class JobPage(Page):
             where=where,
             job_summary=job_summary,
             reworded=reworded,
-            receivers=notified_receivers(job, service.receivers()),
+            receivers=[notified.to or notified.name for notified in subscriptions_of(service.receivers(), job)],
             paused=paused if paused and paused.covers(times.now_us) else None,
             skipped=reworded(service.skip_reason(view)),
             waits=[waiting_text(reworded(reason)) for reason in service.wait_reasons(job.name).values()],

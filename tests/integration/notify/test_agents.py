@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import pwd
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -175,3 +177,28 @@ def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: 
         assert datetime.fromisoformat(receiver()["last"]["at"]) > repaired_at, "the abandoned message looks delivered"
     run("rm", "refused")
     run("notify", "rm", "moved")
+
+
+def test_a_user_with_mailto_gets_one_mail_for_a_failure(cluster: RealCluster, box: Mailbox) -> None:
+    """A mistyped address marks the receiver as failing, until its next test."""
+    leader, before = cluster.leader, len(box.mails)
+    receiver = {"name": "me", "to": "me@example.org", "server": f"smtp://127.0.0.1:{box.port}", "every_job": False}
+    leader.call("POST", "/v1/notify", receiver)  # the other tests keep their queues to themselves
+    box.refuses["ann@example.org"] = "550 no such user"
+    text = "".join(f"MAILTO={user}@example.org\n@yearly echo {user}; exit 3\n" for user in ("anna", "ann"))
+    user = pwd.getpwuid(os.geteuid()).pw_name
+    for line in leader.call("POST", "/v1/import", {"crontab": text, "user": user, "standalone": False})["lines"]:
+        if line["job"]:
+            leader.call("PATCH", f"/v1/jobs/{line['job']['name']}", {"notify": {"to": ["me"]}})
+            leader.call("POST", f"/v1/jobs/{line['job']['name']}/run?wait=20")
+
+    def annas() -> list[str]:
+        return [mail.get_content() for mail in box.mails[before:] if mail["X-Recipients"] == "anna@example.org"]
+
+    def status() -> str:
+        return str((leader.call("GET", "/v1/notify/me")["last"] or {}).get("status"))
+
+    wait_for(lambda: annas() and status() == "failed", "both deliveries")
+    assert meshcron("notify", "test", "me", "--data-dir", leader.directory).returncode == 0
+    [mail] = annas()
+    assert ("Reason: exit code 3\n" in mail, "  anna\n" in mail, status()) == (True, True, "ok")

@@ -14,7 +14,7 @@ JOB = {"name": "new", "schedule": "@daily"}
 @pytest.mark.parametrize(
     ("fields", "remedy"),
     [
-        ({"command": "true", "env": {"MAILTO": "anna@example.org"}}, "set new --owner-email anna@example.org (and ask"),
+        ({"command": "true", "env": {"MAILTO": "anna@example.org"}}, "set new --owner-email anna@example.org"),
         ({"executor": "http", "executor_config": {"url": "https://example.org/?token=abc"}}, "curl --config FILE"),
     ],
 )
@@ -25,5 +25,5 @@ def test_a_warning_names_no_command_of_an_admin(anna: Client, fields: dict[str, 
 
 def test_an_import_says_that_only_an_admin_can_add_the_receiver_for_mail(anna: Client) -> None:  # noqa: F811
     [line] = imported(anna, "@daily backup\n", user="anna")
-    [remark] = [remark for remark in line["remarks"] if "cron mails" in remark]
-    assert "--owner-email anna@localhost, and ask an admin to run meshcron notify add cron-mail" in remark
+    remedy = "set MAILTO to a full address, and have an admin add a mail receiver"
+    assert f"anna loses cron's mail. To keep it, {remedy}" in line["remarks"]

@@ -12,8 +12,6 @@ from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.samples import imported
 
-ADD = "meshcron notify add cron-mail --kind mail --on output"
-
 
 def remarks(client: Client, text: str, **more: Any) -> list[str]:
     """Import the text as root's crontab, and return the import plan's remarks on its last line."""
@@ -41,48 +39,6 @@ def test_import_does_not_copy_machine_variables_that_are_unknown_or_that_cron_do
     remarks(admin, "@daily y\n", environment={"A": "1"}, cron="busybox")
     assert cluster.views["y-agent1"].job.env is None
     assert admin("POST", "/v1/import", {"crontab": "", "environment": "A=1"}).status == 400
-
-
-@pytest.mark.parametrize(
-    ("lines", "owner", "commands"),
-    [
-        ("MAILTO=a@example.org", "a@example.org", ADD),
-        ("MAILTO=a@example.org, ops", "a@example.org,ops@localhost", ADD),
-        ("MAILTO=a@example.org\nMAILFROM=$(id)@example.org", "a@example.org", f"{ADD} --from '$(id)@example.org'"),
-        ("", "", f"meshcron set NAME --owner-email root@localhost && {ADD}"),
-        ('MAILTO=""', "", ""),
-        ("MAILTO=/dev/null", "", ""),
-    ],
-)
-def test_crontab_import_suggests_the_commands_that_keep_mailing_job_output(
-    admin: Client, cluster: FakeCluster, lines: str, owner: str, commands: str
-) -> None:
-    printed = "".join(one.partition("To keep getting it: ")[2] for one in remarks(admin, f"{lines}\n@daily x\n"))
-    assert (cluster.views["x-agent1"].job.owner_email, printed) == (owner, commands)
-
-
-@pytest.mark.parametrize(
-    ("receiver", "is_enough"),
-    [
-        ({"on": ["output"]}, True),
-        ({"on": ["output"], "to": "a@example.org"}, True),
-        ({"on": ["output"], "to": "b@example.org"}, False),
-        ({"on": ["output"], "every_job": False}, False),
-        ({"on": ["failure"]}, False),
-    ],
-)
-def test_import_advises_a_mail_receiver_unless_a_suitable_one_exists(
-    admin: Client, receiver: dict[str, Any], is_enough: bool
-) -> None:
-    assert admin("POST", "/v1/notify", {"name": "cron-mail", "kind": "mail", **receiver}).status == 201
-    advice = f"cron mails the output to a@example.org. To keep getting it: {ADD.replace('cron-mail', 'cron-mail-2')}"
-    assert remarks(admin, "MAILTO=a@example.org\n@daily x\n") == ([] if is_enough else [advice])
-
-
-def test_cronie_line_with_the_n_flag_is_imported_without_mail_for_successful_runs(admin: Client) -> None:
-    job_remarks = remarks(admin, "MAILTO=a@example.org\n@daily -n x\n", cron="cronie")
-    assert job_remarks == [f"cron mails the output of failed runs to a@example.org. To keep getting it: {ADD}"]
-    assert admin("GET", "/v1/jobs/x-agent1").json["notify"]["on"] == ["failure", "recovery", "missed"]
 
 
 @pytest.mark.parametrize(("prefix", "kind"), [("", "same"), (TAKEN_OVER, "off")])
@@ -119,9 +75,3 @@ def test_import_recognizes_a_job_whose_command_sets_the_umask(
     admin("PATCH", "/v1/jobs/x-agent1", {"umask": None, "command": command})
     line = imported(admin, text, user="root", environment={})[-1]
     assert (line["kind"], line["remarks"]) == ("same", [])
-
-
-def test_import_suggests_setting_up_mail_even_for_a_crontab_line_that_was_imported_earlier(admin: Client) -> None:
-    imported(admin, "@daily x\n", user="root")
-    job_remarks = remarks(admin, f"MAILTO=a@example.org\n{TAKEN_OVER}@daily x\n")
-    assert job_remarks[-1].endswith(f"meshcron set NAME --owner-email a@example.org && {ADD}")

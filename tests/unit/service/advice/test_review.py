@@ -30,7 +30,7 @@ def test_setting_a_cron_variable_on_a_job_gets_advice_to_use_the_equivalent_opti
     assert [one.partition("Try: ")[2] for one in messages([], env=env, command="echo $RANDOM | cat")] == [
         "meshcron set dump --tz Europe/Berlin",
         "meshcron set dump --cwd /srv",
-        "meshcron notify add me me@example.org --on output --on failure",
+        "meshcron set dump --owner-email me@example.org",
         "meshcron set dump -- /bin/bash -c 'echo $RANDOM | cat'",
     ]
     # A patch gets this advice only for the variables that it sets.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.model import Job, notified_receivers
+from meshcron.domain.model import Job
 from meshcron.domain.notices import NotifyRule, Receiver
+from meshcron.domain.subscriptions import subscriptions_of
 
 RECEIVERS = {
     "chat": Receiver(kind="webhook", to="https://example.org/"),
@@ -29,4 +30,4 @@ def test_a_job_notifies_the_default_receivers_unless_it_names_its_own(
 ) -> None:
     """A mail receiver for job owners is included only if the job has an owner address."""
     job = Job(name="a", schedule="@daily", owner_email=email, notify=rule)
-    assert notified_receivers(job, RECEIVERS) == names
+    assert [subscription.name for subscription in subscriptions_of(RECEIVERS, job)] == names
