@@ -8,7 +8,7 @@ from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.idempotency import without_credentials
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
-from meshcron.migrations import rounds
+from meshcron.migrations import owners, rounds
 
 JUDGED_OPEN_RUNS = 7
 """The first protocol in which a run that does not end makes its job overdue."""
@@ -21,6 +21,9 @@ SCHEDULED_ORDER = 13
 
 OWN_RERUN_IDS = 13
 """The first protocol in which the rerun of a lost execution has another id than a retry."""
+
+MARKED_OWNERS = 14
+"""The first protocol in which only its mark makes a job a user's."""
 
 
 class MigratingContext(EntryContext):
@@ -38,6 +41,8 @@ class MigratingCatalog(Catalog):
 
     def _apply_once(self, entry: Entry) -> object:
         state = self._context.state
+        if isinstance(entry, ProtocolVersion) and state.protocol < MARKED_OWNERS <= entry.protocol:
+            owners.mark(self._context)
         if not state.awaits_migration:
             return super()._apply_once(entry)
         rounds.follow_old_pairing(self._context, entry)

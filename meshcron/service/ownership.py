@@ -1,15 +1,17 @@
 """Decides which jobs belong to a user token, and what such a token may store (docs/access.md).
 
-A job belongs to a Unix user if it runs as that user, and that user's token could have written it.
+A job belongs to a Unix user if that user's token has created it, or if it came from that user's crontab while the user
+had a token. The mark SOURCE records that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from functools import cached_property
 
 from msgspec.structs import replace
 
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB
 from meshcron.domain.model import HOST_TAG, Job, without_counts
 from meshcron.errors import InvalidRequest, UnknownJob
@@ -47,16 +49,20 @@ class Ownership:
         self.account = account
 
     def owner(self, job: Job) -> str:
-        """The user whom a job belongs to; "" = none. An admin's job counts only while that user has a token."""
+        """The user whom a job belongs to; "" = none."""
         user = job.run_as_user
-        if not user or _refused_key(job, user):
-            return ""
-        if not is_from_user(job) and (is_managed(job) or user not in self._users):
-            return ""
-        if self._agent_user(_machine(job)) == user:  # whoever controls such a job can read the cluster key
-            return ""
-        parents = self._service.jobs(job.parent_jobs)
-        return "" if any(_refused_key(parent.job, user) for parent in parents) else user
+        if not user or _refused_key(job, user) or self._agent_user(machine_of(job)) == user:
+            return ""  # whoever controls a job of the agent's user can read the cluster key
+        if self._service.catalog.has_new_rules:
+            return user if is_from_user(job) else ""
+        parents = (parent.job for parent in self._service.jobs(job.parent_jobs))
+        return user if is_owned_by_old_rule(job, parents, self._token_expiries) else ""
+
+    def is_for_user(self, user: str, machine: str = "") -> bool:
+        """Whether new jobs from the crontab of `user` on `machine` will belong to that user."""
+        if self.account or self._agent_user(machine) == user:
+            return bool(user) and user == self.account
+        return self._token_expiries.get(user, 0) > self._service.cluster.cluster_wall_us()
 
     def other_owner(self, job: Job) -> str:
         """The user who owns a job or has written it, unless that is the caller. An admin's files leave it alone."""
@@ -80,15 +86,19 @@ class Ownership:
         if self.account and (stored := self._service.find_job(name)) and not self.is_visible(stored.job):
             raise self._refusal("name", "is taken by a job that is not yours", "choose another name")
 
-    def check_handover(self, job: Job) -> None:
-        """Raises InvalidRequest if a new user would become the owner of a job, and read the output of other users."""
-        stored = self._service.catalog.named(job.name)
-        if not stored or stored.job.run_as_user == job.run_as_user or not (stored.recorded or stored.open_ids):
+    def check_edit(self, job: Job) -> None:
+        """Raises InvalidRequest if an admin would take a job from a user, or give one away with its output."""
+        if not (stored := self._service.catalog.named(job.name)):
             return
-        if user := self.owner(job):
-            why = f"the token of {user} could then read the job's earlier output"
-            clearing = f"DELETE /v1/jobs/{job.name}/executions"
-            raise InvalidRequest("run_as_user", why, f"add a new job, or disable this one and first send {clearing}")
+        before, after = self.owner(stored.job), self.owner(job)
+        if before:
+            parents = self._service.jobs([name for name in job.parent_jobs if name not in stored.job.parent_jobs])
+            if after != before or any(self.owner(parent.job) != before for parent in parents):
+                key = _refused_key(job, before) or ("parent_jobs" if after else "tags")
+                raise InvalidRequest(key, f"cannot have this value in a job of the user {before}", "add another job")
+        elif after and (stored.recorded or stored.open_ids):
+            why = f"the token of {after} could then read the job's earlier output"
+            raise InvalidRequest("run_as_user", why, "add another job")
 
     def is_in_source(self, job: Job, source: str) -> bool:
         """Whether a job has this source, and the caller's files may delete it."""
@@ -115,13 +125,17 @@ class Ownership:
             raise self._refusal(f"metadata.{CRONTAB_LINE}", "marks the crontab line of another user", "leave it out")
         for name in job.parent_jobs:
             parent = self._service.find_job(name)
-            if not (self.is_visible(parent.job) if parent else name in unsaved):
+            is_kept = stored and name in stored.parent_jobs
+            if not (is_kept or (self.is_visible(parent.job) if parent else name in unsaved)):
                 raise self._refusal("parent_jobs", f"you have no job named {name!r}", "add it, or correct the name")
         return with_source(job, source_of(job), self.account)
 
-    def imported(self, job: Job, user: str, *, added: int) -> Job:  # noqa: ARG002
+    def imported(self, job: Job, user: str, *, added: int) -> Job:
         """A new job from the crontab of `user`, as the caller may store it. "" = a system crontab."""
-        return self.checked(job, added=added)
+        if self.account or not self.is_for_user(user):
+            return self.checked(job, added=added)
+        marked = with_source(job, source_of(job), user)
+        return marked if self.owner(marked) else job
 
     def is_for_user(self, user: str) -> bool:
         return user in self._users
@@ -156,12 +170,21 @@ class Ownership:
         return len(self.uids())
 
     @cached_property
-    def _users(self) -> set[str]:
-        return {token.user for token in self._service.catalog.tokens() if token.user}
+    def _token_expiries(self) -> dict[str, int]:
+        """When the last token of each user expires."""
+        tokens = sorted(self._service.catalog.tokens(), key=lambda token: token.expires_wall_us or INDEFINITE_US)
+        return {token.user: token.expires_wall_us or INDEFINITE_US for token in tokens if token.user}
 
     @cached_property
     def _facts(self) -> dict[str, dict[str, str]]:
         return {member.name: dict(member.facts) for member in self._service.cluster.member_views()}
+
+
+def is_owned_by_old_rule(job: Job, parents: Iterable[Job], with_token: Container[str]) -> bool:
+    """The rule of the last release: a job belongs to the user that it runs as, whose token could have written it."""
+    user = job.run_as_user
+    is_claimed = is_from_user(job) or (user in with_token and not is_managed(job))
+    return is_claimed and not any(_refused_key(member, user) for member in (job, *parents))
 
 
 def _refused_key(job: Job, user: str) -> str:
@@ -175,5 +198,6 @@ def _refused_key(job: Job, user: str) -> str:
     return next((key for key, is_refused in refused.items() if is_refused), "")
 
 
-def _machine(job: Job) -> str:
+def machine_of(job: Job) -> str:
+    """The machine of a job that a user token could have written."""
     return without_counts(job.tags)[HOST_TAG]

@@ -83,8 +83,7 @@ def machine() -> Iterator[CronMachine]:
 
 def test_a_crontab_line_keeps_its_environment_after_take_over(machine: CronMachine) -> None:
     """A crontab line is imported with `--take-over`. It runs in the same environment as under the real cron, except for
-    the differences that the import prints. The import also suggests a command, which makes meshcron mail the job's
-    output as cron did."""
+    the differences that the import prints. With a mail receiver, meshcron mails the job's output as cron did."""
     probe = partial(probe_command, machine)
     machine.write("etc/environment", ENVIRONMENT)
     machine.write("etc/default/locale", '# written by update-locale\nLANG="C.UTF-8"\nLC_TIME=POSIX\n')

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from meshcron.files import TLS_FILE
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
 from tests.released.releases import R_098D0A8A
@@ -39,6 +40,7 @@ def test_the_certificates_owners_sessions_and_rounds_of_0_10_0_continue_after_an
         voter, worker, _ = agents
         (worker.directory / TLS_FILE).unlink()
         for agent, name in zip(agents, HTTP_PORTS, strict=True):
+            agent.module = "tests.soon_raised"
             start(agent, name)
         voter.wait_until_ready()
 
@@ -130,7 +132,10 @@ def check_rounds_are_completed(voter: UpgradedAgent) -> None:
 
 
 def check_the_user_keeps_their_jobs(voter: UpgradedAgent) -> None:
-    """`file-nobody` runs as the same user, but belongs to an admin's file."""
+    """`file-nobody` runs as the same user, but belongs to an admin's file. `user-given` needs the conversion."""
+    wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == PROTOCOL, "the newest protocol", WAIT_SECONDS)
+    records = [record for record in voter.call("GET", "/v1/audit") if record["action"] == "cluster.change"]
+    assert [record["detail"] for record in records] == ["recorded which jobs belong to users"]
     user = voter.client_with("user.token")
     names = [job["name"] for job in user("GET", "/v1/jobs").json]
     assert names == ["user-added", "user-applied", "user-child", "user-given"]

@@ -35,7 +35,7 @@ NAMES_SHOWN_MAX = 10
 
 WARNING = Parameter(
     "X-Meshcron-Warning",
-    Annotated[str, about("Names the jobs with a shell operator but no shell, or whose only time has run.")],
+    Annotated[str, about("Names jobs of users, with a shell operator but no shell, or whose only time has run.")],
     "response",
 )
 """A header, because clients expect exactly one entry for each job in the body."""
@@ -75,6 +75,8 @@ class RestoreHandler(Handler):
         for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
             if names := [quote(change.name) async for change in paced(jobs.changes) if applies(jobs.job(change.name))]:
                 warnings.append(f"{shortlist(names, NAMES_SHOWN_MAX)}: {text}")
+        if jobs.skipped:
+            warnings.append(f"{shortlist([*map(quote, jobs.skipped)], NAMES_SHOWN_MAX)}: skipped the jobs of users")
         if warnings:
             self.set_header(WARNING.name, "; ".join(warnings))
         return encode([f"success create {change.name}" for change in jobs.changes]).decode()

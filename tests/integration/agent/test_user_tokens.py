@@ -85,11 +85,14 @@ def test_each_user_imports_runs_and_sees_only_their_own_jobs(agent, site, tmp_pa
         subprocess.run([ROOT / "scripts" / script, *args], env=variables, check=True, capture_output=True)
 
     exported = tmp_path / "jobs.yaml"
-    exported.write_text(cli("export", "--data-dir", agent.directory))
+    export = CliRunner().invoke(root, ["export", "--data-dir", str(agent.directory)])
+    assert export.stderr == "Jobs of users that are left out: 5. A backup has all jobs.\n"
+    exported.write_text(export.stdout)
+    daemon("rm", "daemon-web")
     cli("apply", exported, "--prune", "--yes", "--data-dir", agent.directory)
     exported.write_text(exported.read_text().partition("jobs:")[0] + "jobs: []\n")
     cli("apply", exported, "--prune", "--yes", "--data-dir", agent.directory)
-    assert agent.jobs() == ["daemon-one", "daemon-web", "nobody-one", "nobody-web", "scripted"]
+    assert agent.jobs() == ["daemon-one", "nobody-one", "nobody-web", "scripted"]
 
 
 def test_a_user_whose_jobs_all_hang_delays_nobody_else(agent):

@@ -31,7 +31,7 @@ class Book:
     It uses the newest protocol. Only a test of an upgrade, or of the replay of old logs, passes an older one.
     """
 
-    def __init__(self, members: int = 1, protocol: int = PROTOCOL) -> None:
+    def __init__(self, members: int = 1, protocol: int = PROTOCOL, catalog: type[Catalog] = Catalog) -> None:
         self.disk = Disk()
         self.state = ReadableState()
         self.index = 0
@@ -40,7 +40,7 @@ class Book:
         """The rows of the last entry."""
         self.wrote: list[list[bytes]] = []
         """The rows of each entry, encoded and sorted."""
-        self._catalog = Catalog(self.state)
+        self._catalog = catalog(self.state)
         self.apply(entries.Formed(CLUSTER, member(1), (TOKEN,)))
         if protocol > FIRST:
             self.apply(entries.ProtocolVersion(protocol))
@@ -72,7 +72,7 @@ class Book:
     def restart(self) -> None:
         """Discard the state in memory, and reload it from the disk."""
         self.state = ReadableState.load(self.disk.load())
-        self._catalog = Catalog(self.state)
+        self._catalog = type(self._catalog)(self.state)
 
     # entries, built from the current state as a leader would build them
 

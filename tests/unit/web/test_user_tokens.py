@@ -12,6 +12,7 @@ from meshcron.domain.model import HOST_TAG, Job, Status
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import only_own_jobs
 from meshcron.service.forwarder import VIA_HEADER
+from meshcron.service.job_metadata import SOURCE
 from meshcron.service.ownership import ALLOWED, JOBS_MAX
 from meshcron.web import routes as web
 from tests.unit.api.api_client import Client
@@ -22,6 +23,7 @@ from tests.unit.web.conftest import SETTINGS
 SECRET = "mc_secret-of-anna"
 HERE = {HOST_TAG: "agent1"}
 ANNAS = {"run_as_user": "anna", "tags": HERE}
+ANNAS_MARK = {"metadata": {SOURCE: "anna\n"}}
 SCOPE = only_own_jobs("anna")
 
 
@@ -104,7 +106,8 @@ def port(visit, cluster):
     """An agent that runs as root, with a job of anna, one of ben, and one of root."""
     cluster.more_facts["agent1"] = {"meshcron.user": "root", "meshcron.run_as": "anna,ben"}
     for name, user in (("mine", "anna"), ("bens", "ben"), ("roots", "")):
-        view = cluster.add_job(name, run_as_user=user, tags=HERE, paused_until=cluster.wall_us + 1)
+        mark = {SOURCE: f"{user}\n"} if user else None
+        view = cluster.add_job(name, run_as_user=user, metadata=mark, tags=HERE, paused_until=cluster.wall_us + 1)
         cluster.add_execution(name, Status.RUNNING, run_id=f"{view.uid}-m1")
     cluster.add_token("anna", SECRET, "local", user="anna")
     cluster.add_token("ben", "mc_secret-of-ben", "local", user="ben")
@@ -192,7 +195,7 @@ def test_a_cached_list_is_not_shared_with_a_user(anna, admin, monkeypatch):
 def test_every_field_has_a_decision(anna, cluster):
     assert (ALLOWED, set(Job.__struct_fields__) - ALLOWED) == (ALLOWED_FIELDS, REFUSED_FIELDS.keys())
     for attribute, value in REFUSED_FIELDS.items():
-        cluster.add_job("admins", **ANNAS, **{attribute: value})
+        cluster.add_job("admins", **ANNAS, **ANNAS_MARK, **{attribute: value})
         assert anna("GET", "/v1/jobs/admins").status == 404, attribute
 
 
@@ -266,7 +269,7 @@ def test_a_run_stays_on_its_machine_and_passes_no_variable_to_the_job_of_another
 
 def test_a_user_has_a_limited_number_of_jobs(anna, cluster):
     for number in range(JOBS_MAX - 2):
-        cluster.add_job(f"job-{number}", **ANNAS)
+        cluster.add_job(f"job-{number}", **ANNAS, **ANNAS_MARK)
     assert refusal(anna("POST", "/v1/apply", {"jobs": [job("last"), job("more")]})) == (400, "jobs.1.name")
     lines = imported(anna, "@daily last\n@daily more\n", user="anna")
     assert [line["kind"] for line in lines] == ["job", "error"]
@@ -284,16 +287,39 @@ def test_the_files_of_an_admin_neither_delete_nor_adopt_nor_displace_the_jobs_of
     applied(anna, job("from-file"))
     imported(anna, "@daily cleanup\n", user="anna")
     own = names(anna)
-    exported = [body for body in admin("GET", "/v1/export").json if body["name"] in own]
+    exported = [body for body in admin("GET", "/v1/export?all=true").json if body["name"] in own]
     assert [(change["action"], "adopted" in change) for change in applied(admin, *exported)] == [("same", False)] * 3
     for source in ("", "crontab", "files"):
         assert set(names(admin, f"/v1/export?source={source}")).isdisjoint(own)
         applied(admin, prune=own, source=source)
     response = admin("POST", "/v1/apply", {"jobs": [job("mine")], "source": "files"})
     assert response.error["message"] == "jobs.0.name: is taken by a job of the user anna"
-    [change] = applied(admin, job("mine", **ANNAS, command="false"))
-    assert "this changes a job of the user anna" in change["warnings"][-1]
     assert names(anna) == own == ["cleanup-agent1", "from-file", "mine"]
+
+
+def test_an_export_omits_and_counts_the_jobs_of_other_users_unless_it_names_them(anna, admin):
+    for client, query, expected, omitted in (
+        (admin, "", ["roots"], "2"),
+        (anna, "", ["mine"], "0"),
+        (admin, "?name=mine", ["mine"], None),
+        (admin, "?all=true", ["bens", "mine", "roots"], None),
+        (anna, "?all=true", ["mine"], None),
+    ):
+        response = client("GET", f"/v1/export{query}")
+        assert ([body["name"] for body in response.json], response.headers["X-Meshcron-Omitted"]) == (expected, omitted)
+
+
+def test_an_old_export_neither_undoes_the_changes_of_a_user_nor_fails_for_them(anna, admin):
+    imported(anna, "@daily cleanup\n", user="anna")
+    exported, saved = admin("GET", "/v1/export?all=true").json, admin("GET", "/v1/jobs").json
+    anna("PATCH", "/v1/jobs/mine", {"command": "edited"})
+    anna("POST", "/v1/jobs/cleanup-agent1/toggle")
+    before = anna("GET", "/v1/export").json
+    changes = {change["name"]: change for change in applied(admin, *exported, job("new"))}
+    assert changes["mine"]["warnings"] == ["skipped, because it belongs to the user anna. Try: remove it from the file"]
+    restored = admin("POST", "/v1/restore", saved)
+    assert restored.headers["X-Meshcron-Warning"] == "bens, cleanup-agent1, mine: skipped the jobs of users"
+    assert (changes["new"]["action"], anna("GET", "/v1/export").json) == ("create", before)
 
 
 def test_a_job_from_the_file_of_an_admin_stays_in_that_file(anna, admin):
@@ -310,36 +336,70 @@ def test_a_user_cannot_forge_the_source_of_a_job(anna, admin):
     assert (names(anna), names(admin, "/v1/export?source=files")) == (["mine", "new"], [])
 
 
-def test_while_a_token_is_replaced_the_files_of_an_admin_adopt_only_what_the_user_never_wrote(anna, admin, cluster):
+def test_while_a_token_is_replaced_the_files_of_an_admin_adopt_no_job_of_its_user(anna, admin, cluster):
     anna("POST", "/v1/jobs", job("added"))
     imported(anna, "@daily cleanup\n", user="anna")
     own, token = names(anna), cluster.token_rows.pop("id-anna")
-    exported = [body for body in admin("GET", "/v1/export").json if body["name"] in own]
-    assert [change["name"] for change in applied(admin, *exported) if change.get("adopted")] == ["mine"]
+    exported = [body for body in admin("GET", "/v1/export?all=true").json if body["name"] in own]
+    assert [change["name"] for change in applied(admin, *exported) if change.get("adopted")] == []
     cluster.token_rows[token.id] = token
-    assert names(anna) == ["added", "cleanup-agent1"]
+    assert names(anna) == ["added", "cleanup-agent1", "mine"]
 
 
-@pytest.mark.parametrize("change", [{"lock": "db"}, {"run_as_user": ""}])
-def test_a_job_that_an_admin_takes_from_the_file_of_a_user_is_pruned_by_nobody(anna, admin, change):
-    applied(anna, job())
-    assert admin("PATCH", "/v1/jobs/new", change).status == 200
-    for client in (anna, admin):
-        applied(client, prune=["new"])
-    assert ("new" in names(admin), "new" in names(anna)) == (True, False)
+@pytest.mark.parametrize(
+    ("change", "key"),
+    [
+        ({"lock": "db"}, "lock"),
+        ({"run_as_user": ""}, "run_as_user"),
+        ({"run_as_user": "ben"}, "run_as_user"),
+        ({"tags": None}, "tags"),
+        ({"tags": {HOST_TAG: "agent2"}}, "tags"),
+        ({"parent_jobs": ["roots"]}, "parent_jobs"),
+    ],
+)
+def test_an_admin_cannot_take_a_job_from_a_user(admin, cluster, change, key):
+    cluster.more_facts["agent2"] = {"meshcron.user": "anna"}
+    for method, path, body in (
+        ("PATCH", "/v1/jobs/mine", change),
+        ("PUT", "/v1/jobs/mine", job("mine", **ANNAS | change)),
+        ("POST", "/v1/jobs", job("mine", **ANNAS | change)),
+    ):
+        assert admin(method, path, body).error["field"] == key
+    assert cluster.commands == []
 
 
-def test_a_job_does_not_pass_to_a_user_with_the_output_of_another(anna, admin, cluster):
-    for name in ("used", "unused"):
-        cluster.add_job(name, tags=HERE)
+def test_a_job_that_an_admin_edits_stays_with_its_user(anna, admin):
+    assert admin("PATCH", "/v1/jobs/mine", {"disabled": True, "timeout": "1h"}).status == 200
+    assert admin("PUT", "/v1/jobs/mine", job("mine", **ANNAS)).status == 201
+    assert admin("POST", "/v1/jobs", job("mine", **ANNAS, retries=1)).status == 201
+    assert names(anna) == ["mine"]
+
+
+@pytest.mark.parametrize(("has_new_rules", "status", "own"), [(True, 200, ["mine"]), (False, 400, ["given", "mine"])])
+def test_a_job_of_an_admin_does_not_pass_to_a_user_with_its_output(anna, admin, cluster, has_new_rules, status, own):
+    """Beside agents of the last release, a user still gets a job that has no history."""
+    cluster.has_new_rules = has_new_rules
+    cluster.add_job("used")
     cluster.add_execution("used")
-    refused = admin("PATCH", "/v1/jobs/used", {"run_as_user": "anna"})
-    assert (refused.status, b"earlier output" in refused.body, "used" in names(anna)) == (400, True, False)
-    assert admin("PATCH", "/v1/jobs/unused", {"run_as_user": "anna"}).status == 200
-    assert admin("PATCH", "/v1/jobs/used", {"run_as_user": "without-token"}).status == 200
-    assert admin("DELETE", "/v1/jobs/used/executions").status == 200
+    assert admin("POST", "/v1/jobs", job("given", **ANNAS)).status == 201
     assert admin("PATCH", "/v1/jobs/used", {"run_as_user": "anna"}).status == 200
-    assert {"used", "unused"} <= set(names(anna))
+    assert (admin("PATCH", "/v1/jobs/used", {"tags": HERE}).status, names(anna)) == (status, own)
+
+
+def test_the_import_of_an_admin_gives_a_user_only_the_own_crontab_and_only_with_a_token(anna, admin, cluster, port):
+    cluster.add_token("carl", "mc_expired", "local", user="carl", expires_wall_us=cluster.wall_us - 1)
+    for user in ("anna", "carl", "postgres"):
+        imported(admin, f"@daily {user}\n", user=user)
+        cluster.add_token(f"later-{user}", f"mc_{user}", "local", user=user)
+    imported(admin, "@daily anna system\n", user="")
+    assert [len(names(Client(port, f"mc_{user}"))) for user in ("anna", "carl", "postgres")] == [2, 0, 0]
+    [service_job] = (name for name, view in cluster.views.items() if view.job.run_as_user == "postgres")
+    assert admin("PATCH", f"/v1/jobs/{service_job}", {"lock": "db", "standalone": False}).status == 200
+
+
+def test_a_user_can_disable_a_job_whose_parent_an_admin_has_set_before_the_upgrade(anna, cluster):
+    cluster.add_job("child", **ANNAS, **ANNAS_MARK, parent_jobs=("roots",))
+    assert anna("POST", "/v1/jobs/child/toggle").status == 200
 
 
 def test_an_import_keeps_a_password_as_a_variable_and_says_who_can_read_it(anna, admin):
