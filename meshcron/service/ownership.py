@@ -137,9 +137,6 @@ class Ownership:
         marked = with_source(job, source_of(job), user)
         return marked if self.owner(marked) else job
 
-    def is_for_user(self, user: str) -> bool:
-        return user in self._users
-
     def _checked_tags(self, job: Job, stored: Job | None) -> dict[str, str] | None:
         """A stored job may stay on a machine that no longer lists its user, who can then still disable it."""
         if stored and (not job.tags or job.tags == stored.tags):

@@ -397,6 +397,14 @@ def test_the_import_of_an_admin_gives_a_user_only_the_own_crontab_and_only_with_
     assert admin("PATCH", f"/v1/jobs/{service_job}", {"lock": "db", "standalone": False}).status == 200
 
 
+@pytest.mark.parametrize(("agents_user", "is_hers"), [("root", True), ("anna", False)])
+def test_the_import_of_an_admin_makes_no_secret_for_the_job_of_a_user(anna, admin, cluster, agents_user, is_hers):
+    cluster.more_facts["agent1"]["meshcron.user"] = agents_user
+    [_, line] = imported(admin, "PGPASSWORD=hunter2\n0 3 * * * dump\n", user="anna")
+    name = line["job"]["name"]
+    assert (name in names(anna), bool(cluster.views[name].job.secrets)) == (is_hers, not is_hers)
+
+
 def test_a_user_can_disable_a_job_whose_parent_an_admin_has_set_before_the_upgrade(anna, cluster):
     cluster.add_job("child", **ANNAS, **ANNAS_MARK, parent_jobs=("roots",))
     assert anna("POST", "/v1/jobs/child/toggle").status == 200
