@@ -294,7 +294,7 @@ def test_the_files_of_an_admin_neither_delete_nor_adopt_nor_displace_the_jobs_of
         applied(admin, prune=own, source=source)
     response = admin("POST", "/v1/apply", {"jobs": [job("mine")], "source": "files"})
     assert response.error["message"] == "jobs.0.name: is taken by a job of the user anna"
-    assert names(anna) == own == ["cleanup-agent1", "from-file", "mine"]
+    assert names(anna) == own == ["anna-cleanup", "from-file", "mine"]
 
 
 def test_an_export_omits_and_counts_the_jobs_of_other_users_unless_it_names_them(anna, admin):
@@ -313,12 +313,12 @@ def test_an_old_export_neither_undoes_the_changes_of_a_user_nor_fails_for_them(a
     imported(anna, "@daily cleanup\n", user="anna")
     exported, saved = admin("GET", "/v1/export?all=true").json, admin("GET", "/v1/jobs").json
     anna("PATCH", "/v1/jobs/mine", {"command": "edited"})
-    anna("POST", "/v1/jobs/cleanup-agent1/toggle")
+    anna("POST", "/v1/jobs/anna-cleanup/toggle")
     before = anna("GET", "/v1/export").json
     changes = {change["name"]: change for change in applied(admin, *exported, job("new"))}
     assert changes["mine"]["warnings"] == ["skipped, because it belongs to the user anna. Try: remove it from the file"]
     restored = admin("POST", "/v1/restore", saved)
-    assert restored.headers["X-Meshcron-Warning"] == "bens, cleanup-agent1, mine: skipped the jobs of users"
+    assert restored.headers["X-Meshcron-Warning"] == "anna-cleanup, bens, mine: skipped the jobs of users"
     assert (changes["new"]["action"], anna("GET", "/v1/export").json) == ("create", before)
 
 
@@ -343,7 +343,7 @@ def test_while_a_token_is_replaced_the_files_of_an_admin_adopt_no_job_of_its_use
     exported = [body for body in admin("GET", "/v1/export?all=true").json if body["name"] in own]
     assert [change["name"] for change in applied(admin, *exported) if change.get("adopted")] == []
     cluster.token_rows[token.id] = token
-    assert names(anna) == ["added", "cleanup-agent1", "mine"]
+    assert names(anna) == ["added", "anna-cleanup", "mine"]
 
 
 @pytest.mark.parametrize(
@@ -416,7 +416,7 @@ def test_an_import_keeps_a_password_as_a_variable_and_says_who_can_read_it(anna,
     for kind in ("job", "same"):
         [line] = (line for line in imported(anna, text, user="anna") if line["job"])
         assert (line["kind"], [text.startswith(remark) for text in line["remarks"] if "PGP" in text]) == (kind, [True])
-    assert anna("GET", "/v1/jobs/dump-agent1").json["env"]["PGPASSWORD"] == "hunter2"
+    assert anna("GET", "/v1/jobs/anna-dump").json["env"]["PGPASSWORD"] == "hunter2"
     assert admin("GET", "/v1/secrets").json == []
 
 
@@ -436,8 +436,8 @@ def test_the_job_of_a_user_cannot_have_the_mark_of_the_line_of_another(anna, adm
 
 def test_a_user_can_edit_export_and_apply_an_imported_job(anna):
     imported(anna, "@daily backup\n", user="anna")
-    assert anna("PATCH", "/v1/jobs/backup-agent1", {"command": "other"}).status == 200
-    [exported] = anna("GET", "/v1/export?name=backup-agent1").json
+    assert anna("PATCH", "/v1/jobs/anna-backup", {"command": "other"}).status == 200
+    [exported] = anna("GET", "/v1/export?name=anna-backup").json
     assert applied(anna, exported | {"name": "renamed"})[0]["action"] == "create"
 
 

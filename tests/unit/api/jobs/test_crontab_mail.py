@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.api.samples import imported
 
 LOSS = "root loses cron's mail. To keep it, "
@@ -56,8 +55,9 @@ def test_a_line_with_the_option_n_of_cronie_needs_no_mail_for_successful_runs(ad
     assert admin("GET", "/v1/jobs/x-agent1").json["notify"]["on"] == ["failure", "recovery", "missed"]
 
 
-def test_a_job_of_an_earlier_import_may_lack_its_address(admin):
+def test_a_stored_job_may_have_lost_its_address(admin):
+    text = "MAILTO=a@example.org\n@daily x"
     admin("POST", "/v1/notify", {"name": "me", **RELAY})
-    imported(admin, "@daily x\n", user="root")
-    expected = f"{LOSS}give the job the owner_email a@example.org, and the event output"
-    assert remarks(admin, f"MAILTO=a@example.org\n{TAKEN_OVER}@daily x") == [expected]
+    assert remarks(admin, text) == []
+    admin("PATCH", "/v1/jobs/x-agent1", {"owner_email": None})
+    assert remarks(admin, text) == [f"{LOSS}give the job the owner_email a@example.org, and the event output"]
