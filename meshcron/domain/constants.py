@@ -61,7 +61,7 @@ SCHEDULE_SEPARATOR = ";"
 SOURCE = "meshcron.source"
 """The key in a job's metadata for the source label of the `apply` that owns the job, or of the import that created it.
 
-If a user token has written the job, that user and a line break come first. No label can contain one.
+If the job belongs to a user, that user and a line break come first. No label can contain one.
 """
 
 ROLLBACK_SOURCE = "rollback"

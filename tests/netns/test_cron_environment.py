@@ -6,7 +6,6 @@ from __future__ import annotations
 import base64
 import json
 import re
-import shlex
 import sys
 from collections.abc import Iterator
 from functools import partial
@@ -93,8 +92,7 @@ def test_a_crontab_line_keeps_its_environment_after_take_over(
     machine: CronMachine, debian: int, setting: str, umasks: tuple[str, str]
 ) -> None:
     """A crontab line is imported with `--take-over`. It runs in the same environment as under the real cron, except for
-    the differences that the manual lists. The import also suggests a command, which makes meshcron mail the job's
-    output as cron did."""
+    the differences that the manual lists. With a mail receiver, meshcron mails the job's output as cron did."""
     probe = partial(probe_command, machine)
     if debian == 13:
         machine.use_pam_of_debian_13(setting)
@@ -118,8 +116,8 @@ def test_a_crontab_line_keeps_its_environment_after_take_over(
     machine.agent.start(**SYSTEMD)
     plan = machine.meshcron("import", "crontab", "--system", "--take-over", "--yes")
     plan += machine.meshcron("import", "crontab", "--user", "alice", "--take-over", "--yes")
-    [command] = re.findall(r"output to ops@example.org\. To keep getting it: meshcron (.*)", plan)
-    machine.meshcron(*shlex.split(command))
+    assert "alice loses cron's mail" in plan
+    machine.meshcron("notify", "add", "me", "me@example.org", "--from", "cron@example.org")
     for job in json.loads(machine.api("GET", "/v1/jobs")):
         assert not job["disabled"]
         machine.api("POST", f"/v1/jobs/{job['name']}/run")

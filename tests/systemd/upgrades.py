@@ -23,7 +23,6 @@ def start_jobs(machine):
 
 def check_jobs(machine, cluster):
     """The new agent has the data, has adopted the long run, and no run has failed."""
-
     wait_for(lambda: spare_jobs.status(machine), "the new agent", 60)
     assert not runs_the_release(machine)
     assert machine.json("meshcron status --json")["mesh"]["cluster"] == cluster
