@@ -24,7 +24,6 @@ from typing import Any
 from unittest.mock import Mock, patch
 
 from meshcron import systemd
-from meshcron.cli.machine import layout, returned_lines
 from meshcron.cli.machine.boot import control, supervisor
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import DAY_US, HOUR_US
@@ -55,7 +54,6 @@ from tests.released.sample import (
     FLAGS,
     LOW_DISK,
     MONDAY,
-    RETURNED_CRONTAB,
     SECRET,
     SLEPT_SECONDS,
     SUBMISSION,
@@ -175,7 +173,6 @@ def record(target: Path, work: Path) -> None:
     _write_neglected_files(sample / "neglected")
     _write_fault_files(sample / "faulty", State.load(load(shutil.copytree(sample / "data", work / "copy"))))
     _write_takeover_files(sample / "takeover")
-    _write_returned_crontabs(sample / "root")
     with tarfile.open(target / f"data-{RELEASE}.tar.xz", "w:xz") as archive:
         for file in sorted(sample.iterdir()):
             archive.add(file, file.name)
@@ -522,16 +519,6 @@ def _write_takeover_files(data_dir: Path) -> None:
             asyncio.run(asyncio.wait_for(choice.watch(data_dir / name, agent, Mock()), choice.POLL_SECONDS))
     with patch.object(choice, "_is_running", return_value=False):
         choice.choose(data_dir / "chosen", "recover")
-
-
-def _write_returned_crontabs(root: Path) -> None:
-    """Let the product record a crontab that went back to cron while the agent was stopped."""
-    crontabs = Mock(taken_over=Mock(return_value=[Mock(place=RETURNED_CRONTAB)]))
-    with (
-        patch.object(layout, "RETURNED_CRONTABS", root / layout.RETURNED_CRONTABS.relative_to("/")),
-        patch.multiple(returned_lines, crontabs=crontabs, uncomment_lines=Mock()),
-    ):
-        returned_lines.uncomment(Mock())
 
 
 def main() -> None:

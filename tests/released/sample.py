@@ -93,9 +93,6 @@ CRONTAB = {
 }
 """The request that has imported the job `imported`, since 0.10.0."""
 
-RETURNED_CRONTAB = "/etc/cron.d/backup"
-"""The crontab in the sample of `returned-crontabs`, since 0.10.0."""
-
 NO_CHECK_TIME = 0x200000
 """The flag X509_V_FLAG_NO_CHECK_TIME of OpenSSL. The agent of a sample lives at the time of the recording."""
 

@@ -11,7 +11,6 @@ import msgspec
 import pytest
 from msgspec.structs import fields
 
-from meshcron.cli.machine import layout, returned_lines
 from meshcron.core.catalog.state import notice_queues, sign_outs
 from meshcron.core.catalog.state.state import State
 from meshcron.core.joining.removal import Removal
@@ -44,7 +43,6 @@ from tests.released.replay import recorded_logs
 from tests.released.sample import (
     CRONTAB,
     FLAGS,
-    RETURNED_CRONTAB,
     USER,
     assert_page_is_trusted,
     decoded,
@@ -211,11 +209,6 @@ def test_the_output_that_a_daemon_could_write_to_is_watched_again(unpacked):
     with closing(KeptOutputs(ExecutionDirectories(unpacked / "data" / "executions"), OUTPUT_BYTES_MIN)) as outputs:
         outputs.start()
         assert [outputs.read(execution_id, 0, 100)[0] for execution_id in outputs._inherited] == [b"started\n"]
-
-
-def test_the_crontabs_that_went_back_to_cron_are_read(unpacked, monkeypatch):
-    monkeypatch.setattr(layout, "RETURNED_CRONTABS", unpacked / "root" / layout.RETURNED_CRONTABS.relative_to("/"))
-    assert returned_lines._recorded_places() == [RETURNED_CRONTAB]
 
 
 @pytest.mark.named

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import redirect_stderr
+from io import StringIO
 from typing import Any, cast
 
 from msgspec import Struct
@@ -13,10 +15,19 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.cli.base.inputs import sending
 from meshcron.cli.base.screen import Screen, warn
-from meshcron.cli.files.crontabs import Crontab, is_read_by_cron, wait_for_cron, write_back
+from meshcron.cli.files.crontabs import (
+    Crontab,
+    is_read_by_cron,
+    of_all_users,
+    refused_if_ignored,
+    wait_for_cron,
+    without_packaged,
+    write_back,
+)
 from meshcron.cli.files.importing import ask
 from meshcron.crontab_files import is_user
 from meshcron.text.cron import taken_lines
+from meshcron.text.cron.crontab import read
 from meshcron.text.cron.crontab_schedules import Dialect
 
 TAKEN = frozenset({"job", "same", "changed", "off", "differs"})
@@ -54,6 +65,30 @@ def plans_of(
         lines = [line for line in response["lines"] if line["line"] not in crontab.examples]
         plans.append(Plan(crontab, lines, response.get("header", [])))
     return plans
+
+
+def machine_name(client: Client) -> str:
+    """The name of the client's agent."""
+    return str(client.get(url_path(""))["agent"]["name"])
+
+
+def count_new_lines(client: Client) -> int:
+    """How many lines --all-users --take-over would take from cron. Raises Failure."""
+    with redirect_stderr(StringIO()):  # the import itself warns of the files that it skips
+        found = map(refused_if_ignored, without_packaged(of_all_users(machine_name(client))))
+    usable = [crontab for crontab in found if not crontab.refusal]
+    plans = plans_of(client, usable, dry_run=True, take_over=True, run_as=owners_of(usable))
+    return sum(plan.count("job", "same") for plan in plans)
+
+
+def owners_of(found: Iterable[Crontab]) -> set[str]:
+    """The users of this machine whose lines these crontabs have."""
+    lines = (
+        (crontab, line)
+        for crontab in found
+        for line in read(crontab.text, system=not crontab.user, dialect=cast(Dialect, crontab.cron))
+    )
+    return set(filter(is_user, {crontab.user or line.user for crontab, line in lines}))
 
 
 def take_over_lines(client: Client, found: Sequence[Crontab]) -> list[Plan]:

@@ -12,8 +12,7 @@ from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.files import crontabs
-from meshcron.cli.files.import_jobs import machine_name
-from meshcron.cli.files.take_over import give_back_lines, plans_of, restore_without_agent
+from meshcron.cli.files.take_over import give_back_lines, machine_name, plans_of, restore_without_agent
 from meshcron.cli.machine import service
 
 

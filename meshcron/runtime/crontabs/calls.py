@@ -14,9 +14,9 @@ from meshcron.domain.crontab_link import is_paused_by_crontab, link_of
 from meshcron.domain.model import HOST_TAG, Job, Link
 from meshcron.errors import NoLeader
 from meshcron.formats.messages import Call
-from meshcron.runtime.crontabs.reader import CrontabReader
 from meshcron.runtime.driver import wall_clock_us
 from meshcron.runtime.peers.rpc import CRONTAB, RemoteCalls, RpcResponse, unavailable
+from meshcron.runtime.processes.host.crontabs import CrontabReader
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -40,7 +40,8 @@ class CrontabCalls:
 
     async def active_lines(self, link: Link) -> frozenset[str] | None:
         """The digests of the lines that cron has in a link's crontab; None = unknown."""
-        node_id = next((one.node_id for one in self._agent.roster() if link.is_on(one.name, one.node_id)), "")
+        members = self._agent.roster()
+        node_id = next((member.node_id for member in members if link.is_on(member.name, member.node_id)), "")
         if node_id == self._own:
             return await self._active_here(link.user, link.file)
         with suppress(NoLeader, msgspec.DecodeError):

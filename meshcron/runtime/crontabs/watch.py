@@ -16,7 +16,7 @@ from meshcron.crontab_files import is_user, replace_crontab, spool, system_files
 from meshcron.domain.crontab_link import take_over_command
 from meshcron.errors import Diagnostic
 from meshcron.runtime.crontabs.calls import Claim
-from meshcron.runtime.crontabs.reader import CrontabReader, Saved, own_user, run_crontab
+from meshcron.runtime.processes.host.crontabs import CrontabReader, Saved, own_user, run_crontab
 from meshcron.text.cron.taken_lines import returned
 
 SECONDS = (50.0, 59.0)
@@ -55,7 +55,9 @@ class CrontabWatch:
         by_place: dict[Place, list[Claim]] = {place: [] for place in found}
         for claim in claims:
             by_place.get((claim.link.user, claim.link.file), []).append(claim)
-        warnings = await asyncio.to_thread(list, map(_return_lines, found, found.values(), by_place.values()))
+        warnings = await asyncio.to_thread(
+            list, map(_return_lines, found, found.values(), by_place.values(), strict=True)
+        )
         if are_all:
             self._settled, self.warning = found, next(filter(None, warnings), Diagnostic())
             self.advice = [_unconverted(place) for place in found if not (by_place[place] or found[place].by_name)]
@@ -67,7 +69,9 @@ class CrontabWatch:
             places += [("", str(file)) for file in system_files()]
             places += [(user, "") for user in ([own_user()] if os.geteuid() else (file.name for file in user_files()))]
         found = {place: saved for place in places if (saved := self._reader.read(*place))}
-        return {place: saved for place, saved in found.items() if any(one.is_taken for one in saved.entries.values())}
+        return {
+            place: saved for place, saved in found.items() if any(entry.is_taken for entry in saved.entries.values())
+        }
 
 
 def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagnostic:

@@ -97,6 +97,7 @@ REFUSED = {
     "--json doctor": "doctor",
     "ui --share": "ui --share",
     "ui --unshare": "ui --unshare",
+    "crontab -l": "crontab",
     "import crontab": "import crontab",
     "import crontab days.txt": "import crontab",
     "ls --data-dir data": "--data-dir",

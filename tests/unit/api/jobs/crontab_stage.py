@@ -10,8 +10,9 @@ from meshcron import crontab_files
 from meshcron.cli.files import crontabs, take_over
 from meshcron.cli.root import root
 from meshcron.domain.crontab_link import link_of, paused_by_crontab
-from meshcron.runtime.crontabs import reader, watch
+from meshcron.runtime.crontabs import watch
 from meshcron.runtime.crontabs.calls import CrontabCalls
+from meshcron.runtime.processes.host import crontabs as reader
 from tests.unit.api.api_fake import NODE_ID
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from meshcron import crontab_files
 from meshcron.domain.crontab_link import DELETED, RETURNED, link_of
-from meshcron.runtime.crontabs import reader
+from meshcron.runtime.processes.host import crontabs as reader
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import TAKEN_OVER, ignored_because, read
 from tests.unit.api.jobs.crontab_stage import Stage

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import redirect_stderr
-from io import StringIO
-from typing import Any, cast
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -30,14 +28,20 @@ from meshcron.cli.files.crontabs import (
 from meshcron.cli.files.import_dkron import dkron
 from meshcron.cli.files.import_ofelia import ofelia
 from meshcron.cli.files.importing import ask
-from meshcron.cli.files.take_over import Plan, give_back_lines, plans_of, restore_without_agent, take_over_lines
+from meshcron.cli.files.take_over import (
+    Plan,
+    give_back_lines,
+    machine_name,
+    owners_of,
+    plans_of,
+    restore_without_agent,
+    take_over_lines,
+)
 from meshcron.cli.machine.allowed_users import allow_users
-from meshcron.crontab_files import is_user
 from meshcron.formats.run_as import accepts_user
 from meshcron.text import secret_variables
 from meshcron.text.cron.cron_environment import UNLIKE_CRON
-from meshcron.text.cron.crontab import DIALECTS, read
-from meshcron.text.cron.crontab_schedules import Dialect
+from meshcron.text.cron.crontab import DIALECTS
 
 KINDS = {
     "job": "new",
@@ -122,7 +126,7 @@ def crontab(
     found = without_packaged(found) if (system and not file) or all_users else found
     found = list(map(refused_if_ignored, found)) if take_over else found
     usable = [replace(crontab, standalone=standalone) for crontab in found if not crontab.refusal]
-    plans = plans_of(client, usable, dry_run=True, take_over=take_over, run_as=_owners(usable) if all_users else ())
+    plans = plans_of(client, usable, dry_run=True, take_over=take_over, run_as=owners_of(usable) if all_users else ())
     new_users = _new_users(client, plans) if all_users and take_over else []
     screen.result(
         [{"file": plan.crontab.place, "agent": plan.crontab.agent, "lines": plan.lines} for plan in plans],
@@ -153,30 +157,6 @@ def _check_options(given: Mapping[str, object]) -> None:
         raise Failure("a system crontab has its own user column. Use either --user or --system", USAGE)
     if take_over and file == "-":
         raise Failure("--take-over changes the crontab. Specify its file, or use --user or --system", USAGE)
-
-
-def machine_name(client: Client) -> str:
-    """The name of the client's agent."""
-    return str(client.get(url_path(""))["agent"]["name"])
-
-
-def count_new_lines(client: Client) -> int:
-    """How many lines --all-users --take-over would take from cron. Raises Failure."""
-    with redirect_stderr(StringIO()):  # the import itself warns of the files that it skips
-        found = map(refused_if_ignored, without_packaged(of_all_users(machine_name(client))))
-    usable = [crontab for crontab in found if not crontab.refusal]
-    plans = plans_of(client, usable, dry_run=True, take_over=True, run_as=_owners(usable))
-    return sum(plan.count("job", "same") for plan in plans)
-
-
-def _owners(found: Iterable[Crontab]) -> set[str]:
-    """The users of this machine whose lines these crontabs have."""
-    lines = (
-        (crontab, line)
-        for crontab in found
-        for line in read(crontab.text, system=not crontab.user, dialect=cast(Dialect, crontab.cron))
-    )
-    return set(filter(is_user, {crontab.user or line.user for crontab, line in lines}))
 
 
 def _new_users(client: Client, plans: Iterable[Plan]) -> list[str]:

@@ -9,14 +9,14 @@ from typing import cast
 import click
 from msgspec.structs import replace
 
-from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.client import Client
 from meshcron.cli.base.client_only import refusal
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.options import with_optional_client
 from meshcron.cli.base.screen import warn
 from meshcron.cli.files.apply import edit_again
 from meshcron.cli.files.crontabs import Crontab, on_this_machine, wait_for_cron, write_back
-from meshcron.cli.files.take_over import plans_of, take_over_lines
+from meshcron.cli.files.take_over import machine_name, plans_of, take_over_lines
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import BYTE_ORDER_MARK, read
 from meshcron.text.cron.crontab_schedules import Dialect
@@ -51,7 +51,7 @@ def crontab(connect: Callable[[], Client], /, file: str | None, is_edit: bool, i
             warn(f"cannot compare the crontab with its jobs: {failure}")
         return
     client = connect()
-    saved = replace(saved, agent=client.get(url_path(""))["agent"]["name"], standalone=True)
+    saved = replace(saved, agent=machine_name(client), standalone=True)
     if any(entry.is_taken and not entry.name for entry in taken_lines.entries(saved.text).values()):
         [plan] = take_over_lines(client, [saved])  # only a name lets a job follow the edit of its line
         saved = replace(saved, text=taken_lines.marked(saved.text, plan.jobs, plan.header))
@@ -65,7 +65,7 @@ def crontab(connect: Callable[[], Client], /, file: str | None, is_edit: bool, i
 
 def _warn_of_differences(client: Client, saved: Crontab) -> None:
     """Say where the text is not what runs. This also shows that the caller may import the crontab."""
-    here = replace(saved, agent=saved.agent or client.get(url_path(""))["agent"]["name"])
+    here = replace(saved, agent=saved.agent or machine_name(client))
     [plan] = plans_of(client, [here], dry_run=True, take_over=False)
     for line in plan.lines:
         if line["kind"] == "differs":
