@@ -459,6 +459,7 @@ def test_the_protocol_is_not_raised_until_an_offline_old_machine_is_upgraded() -
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_run_asks_for_the_account_check_only_when_every_agent_knows_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent of the last release drops that field of a Spec, and would then not recognize the Spec's digest."""
     checks, launch_of = [], runner.launch_of
