@@ -52,11 +52,12 @@ class Crontab:
     """A crontab with its own copy of each script. The copies have their own names, so that no guard finds another."""
 
     def __init__(self, machine: CronMachine, prefix: str, user: str) -> None:
-        """Install the crontab, in place of the user's previous one."""
+        """Add the lines to the user's crontab. The job of a line that was deleted would not run."""
         self.machine, self.user = machine, user
         prefix += secrets.token_hex(2)  # the guards also see the processes of other test runs
         self.paths = {name: machine.root / "scripts" / f"{prefix}-{name}.sh" for name in SCRIPTS}
-        text = ""
+        file = machine.root / "spool/cron/crontabs" / user
+        text = file.read_text() if file.exists() else ""
         for name, script in SCRIPTS.items():
             path = self.paths[name]
             machine.write(f"scripts/{path.name}", f"{PRELUDE}{script.body}\n", 0o755)
