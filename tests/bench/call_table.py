@@ -270,6 +270,7 @@ UNTIMED: Mapping[str, tuple[str, ...]] = {
         *("meshcron install", "meshcron uninstall", "meshcron service restart", "meshcron service start"),
         *("meshcron service stop", "meshcron service supervise"),
     ),
+    "needs cron, and changes the user's real crontab": ("meshcron crontab",),
     "starts an agent, which the figures starting and many time": ("meshcron up",),
     "needs a stopped agent, or another cluster": ("meshcron join", "meshcron restore", "meshcron recover"),
     "ends the agent's membership": ("meshcron leave", "POST /v1/leave"),

@@ -87,7 +87,9 @@ def test_the_build_has_the_protocol_of_the_last_release_and_at_most_one_more():
 
 
 def test_nothing_is_new_while_the_protocol_is_that_of_the_last_release():
-    has_additions = bool(PROTOCOL_SCHEMA.new_kinds) or any(PROTOCOL_SCHEMA.new_fields.values())
+    has_additions = bool(PROTOCOL_SCHEMA.new_kinds or PROTOCOL_SCHEMA.new_marks) or any(
+        PROTOCOL_SCHEMA.new_fields.values()
+    )
     assert PROTOCOL > OLDEST or not has_additions
 
 

@@ -1,1 +1,1 @@
-"""Commands for jobs as files: `export`, `apply`, `edit` and `changes`, and the sources of imports. Start with `apply.py`."""
+"""The commands `export`, `apply`, `edit` and `changes`, and the sources of imports. Start with `apply.py`."""

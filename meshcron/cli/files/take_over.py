@@ -191,7 +191,8 @@ def give_back_lines(client: Client, screen: Screen, plans: Sequence[Plan], *, dr
     for place in copies:
         warn(f"cron does not read {place}. If it is a copy, restore the lines in the real crontab, too")
     outcome = "restored in the file, and disabled in meshcron" if copies else "cron runs them again"
-    screen.note(f"{len(rows)} given back: {outcome}")
+    deleted = sum(not number for _, number, _ in rows)
+    screen.note(f"{len(rows) - deleted} given back: {outcome}" + f". {deleted} more disabled" * bool(deleted))
 
 
 def _returning(plan: Plan) -> list[dict[str, Any]]:

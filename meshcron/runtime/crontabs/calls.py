@@ -23,8 +23,8 @@ class Claim(msgspec.Struct, frozen=True):
     """What a machine must know of a job to decide about its line."""
 
     link: Link
-    may_return: bool
-    """False if the job is disabled, paused by a user, moved, or kept without it."""
+    obstacle: str
+    """Why its line must not return to cron, such as `is disabled`; "" = it may."""
     is_paused: bool
     """Whether its crontab has paused it."""
 
@@ -83,7 +83,13 @@ class CrontabCalls:
         for job in jobs:
             if job.metadata and (link := link_of(job)) and link.is_on(name, node_id):
                 is_paused = is_paused_by_crontab(job)
-                is_held = job.disabled or (not is_paused and job.paused_until > wall_clock_us())
-                is_here = (job.tags or {}).get(HOST_TAG) == name
-                claims.append(Claim(link, link.is_required and is_here and not is_held, is_paused))
+                obstacles = {
+                    "is disabled": job.disabled,
+                    "is paused": not is_paused and job.paused_until > wall_clock_us(),
+                    "was moved to another machine": (job.tags or {}).get(HOST_TAG) != name,
+                    "does not follow the crontab": not link.is_required,
+                }
+                claims.append(
+                    Claim(link, next((text for text, applies in obstacles.items() if applies), ""), is_paused)
+                )
         return claims

@@ -78,7 +78,7 @@ def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagno
     """Returns a warning if a line that no job runs stays commented out."""
     user, file = place
     idle = dict(_idle_lines(saved, claims))
-    due = {number: jobs[0] for number, jobs in idle.items() if jobs and all(claim.may_return for claim in jobs)}
+    due = {number: jobs[0] for number, jobs in idle.items() if jobs and not any(claim.obstacle for claim in jobs)}
     old = new = saved.data.decode(errors="surrogateescape")
     why = "cron would not accept it"
     if due:
@@ -94,7 +94,7 @@ def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagno
     if not stuck:
         return Diagnostic()
     if stuck not in due:
-        why = "its job is disabled, paused, moved or deleted, or no longer follows the crontab"
+        why = next((f"its job {claim.obstacle}" for claim in idle[stuck] if claim.obstacle), "no job follows it")
     name = saved.entries[stuck].name
     line = f"{f'the line of {name}' if name else 'a line without its name'} in {_described(place)}"
     remedy = f"correct or delete the line, or apply it: {take_over_command(user, file)}"
@@ -112,7 +112,7 @@ def _idle_lines(saved: Saved, claims: Sequence[Claim]) -> Iterator[tuple[int, li
                 yield number, [claim] if claim else []
         elif entry.is_taken and lost and (digest := entry.digest) not in saved.active:  # it has lost its name
             jobs = [claim for claim in lost if digest not in claim.link.others]
-            undecided = [claim for claim in jobs if claim.may_return or not claim.is_paused]
+            undecided = [claim for claim in jobs if not (claim.obstacle and claim.is_paused)]
             if jobs := [claim for claim in jobs if claim.link.line == digest] or undecided or jobs:
                 yield number, jobs
 

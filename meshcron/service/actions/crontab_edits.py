@@ -11,45 +11,56 @@ from msgspec.structs import replace
 from meshcron.crontab_files import is_system_file
 from meshcron.domain.crontab_link import DELETED, is_paused_by_crontab, link_of, paused_by_crontab, with_link
 from meshcron.domain.model import HOST_TAG, Job, Link
+from meshcron.domain.versions import usable_protocol
 from meshcron.errors import InvalidRequest
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.crontab_lines import command_without_passwords
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
+from meshcron.text.cron.crontab import Line
 from meshcron.text.cron.taken_lines import entries
 
 OTHERS_MAX = 100
 """How many lines without a job a link remembers. The rest count as new."""
 
-_NOT_FROM_LINE = frozenset({"name", "metadata", "tags", "disabled", "standalone", "timezone"})
+_NOT_FROM_LINE = frozenset({"name", "metadata", "tags", "disabled", "standalone", "timezone", "umask"})
 
 
 class LineLinks:
     """The links between one crontab and its jobs."""
 
     def __init__(self, service: Service, text: str, place: Link, *, is_take_over: bool) -> None:
-        """`place` is a link without a line. Before the cluster has switched to this protocol, no job gets a link."""
+        """`place` is a link without a line. While the cluster has an older agent, no job gets a link."""
         self._service = service
         self._place = place
         self.entries = entries(text)
-        self._is_linked = service.catalog.has_new_rules and bool(place.user or place.file)
+        protocols = (member.protocol for member in service.cluster.member_views())
+        self._is_supported = usable_protocol(service.cluster.agent_view().protocol, protocols) >= PROTOCOL
+        self._is_linked = self._is_supported and bool(place.user or place.file)
         self._is_take_over = is_take_over
         self.is_followed = False
         """Whether the agent of the machine reads this very crontab. One in a container, for example, does not."""
         self._others: tuple[str, ...] = ()
 
-    async def compare_with_machine(self) -> None:
+    async def compare_with_machine(self) -> str:
+        """Set `is_followed`. Returns a remark if cron reads the crontab of a take-over, and the agent will not."""
         place = self._place
-        if self._is_take_over and self._is_linked and (not place.file if place.user else is_system_file(place.file)):
-            active = frozenset(entry.digest for entry in self.entries.values() if not entry.is_taken)
-            self.is_followed = await self._service.active_lines(place) == active
+        if not (self._is_take_over and (not place.file if place.user else is_system_file(place.file))):
+            return ""
+        if not self._is_supported:
+            return "meshcron will not notice edits of this line. Repeat the take-over when all machines are upgraded"
+        active = frozenset(entry.digest for entry in self.entries.values() if not entry.is_taken)
+        self.is_followed = await self._service.active_lines(place) == active
+        unseen = f"the agent on {place.machine} cannot read this crontab, so repeat the take-over after each edit"
+        return "" if self.is_followed else unseen
 
     def leave(self, numbers: Iterable[int]) -> None:
         """Note the lines that no job replaces."""
         self._others = tuple(sorted({self.entries[number].digest for number in numbers})[:OTHERS_MAX])
 
-    def edited(self, job: Job, number: int, given: JsonObject) -> Job:
+    def edited(self, job: Job, line: Line, given: JsonObject) -> Job:
         """The job with what has changed in `given`, the body of its line, since a take-over. Raises InvalidRequest."""
         if (
             not (link := link_of(job))
@@ -57,7 +68,7 @@ class LineLinks:
             or (link.user, link.file) != (self._place.user, self._place.file)
         ):
             return job
-        digests = self._fields(link, number, given)
+        digests = self._fields(link, line, given)
         changed = {key for key in digests | link.fields if digests.get(key) != link.fields.get(key)}
         patch = _patch(given, changed | {key for key in digests if key.startswith("secrets.") and "command" in changed})
         if "env.CRON_TZ" in changed:
@@ -71,24 +82,25 @@ class LineLinks:
             raise InvalidRequest("line", why, "change the job, or delete it")
         return edited
 
-    def _fields(self, old: Link | None, number: int, given: JsonObject) -> dict[str, str]:
-        """Of an unchanged line, only the comment can differ. The machine's variables and the secrets do not count."""
-        digests = _digests(given)
-        if not (old and old.names and self.entries[number].matches(old)):
+    def _fields(self, old: Link | None, line: Line, given: JsonObject) -> dict[str, str]:
+        """The digests of what the text gives. Of an unchanged line, only the comment can differ, and no secret."""
+        own = {f"env.{name}" for name in line.env}
+        digests = {key: digest for key, digest in _digests(given).items() if key in own or not key.startswith("env.")}
+        if not (old and old.names and self.entries[line.number].matches(old)):
             return digests
         kept = {key: digest for key, digest in old.fields.items() if key != "description"}
         return dict(sorted((kept | {key: digests[key] for key in digests.keys() & {"description"}}).items()))
 
-    def linked(self, job: Job, number: int, given: JsonObject) -> Job:
+    def linked(self, job: Job, line: Line, given: JsonObject) -> Job:
         """The job with the link to its line. A take-over ends the pause that the crontab has caused."""
         if not self._is_linked:
             return job
-        entry, old = self.entries[number], link_of(job)
+        entry, old = self.entries[line.number], link_of(job)
         link = replace(
             self._place,
             line=entry.digest,
             settings=entry.settings,
-            fields=self._fields(old, number, given),
+            fields=self._fields(old, line, given),
             others=self._others,
         )
         if self._is_take_over:

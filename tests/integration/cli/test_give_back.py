@@ -84,7 +84,7 @@ def test_give_back_disables_a_job_that_was_edited_after_take_over(machine: Machi
 @pytest.mark.parametrize("text", [TEXT, b"@hourly rewritten\n", b""])
 def test_give_back_disables_every_job_of_a_file_whose_comments_are_gone(machine, text):
     machine.file.write_bytes(text)
-    assert "2 given back" in give_back(machine)
+    assert ("2 given back" if text == TEXT else "2 more disabled") in give_back(machine)
     assert (machine.file.read_bytes(), machine.enabled()) == (text, [])
 
 

@@ -11,7 +11,9 @@ import pytest
 
 from meshcron import crontab_files
 from meshcron.domain.crontab_link import DELETED, RETURNED, link_of
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.processes.host import crontabs as reader
+from meshcron.service.actions import crontab_edits
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import TAKEN_OVER, ignored_because, read
 from tests.unit.api.jobs.crontab_stage import Stage
@@ -226,14 +228,14 @@ def test_the_agent_does_not_overwrite_a_save_that_comes_while_it_writes(stage, m
     assert (runners(stage), os.listdir(stage.file.parent)) == (([], ["@daily mine"]), ["root"])  # noqa: PTH208
 
 
-def test_lines_without_names_keep_their_jobs_and_get_names(empty, cluster, monkeypatch):
+def test_lines_without_names_keep_their_jobs_and_get_names(empty, monkeypatch):
     """So did 0.10.0 take them over."""
-    monkeypatch.setattr(cluster, "has_new_rules", False)
-    empty.take_over(TEXT)
+    monkeypatch.setattr(crontab_edits, "PROTOCOL", PROTOCOL + 1)
+    assert "when all machines are upgraded" in empty.take_over(TEXT)
     empty.save(taken_lines.without_names(empty.text, ()))
     assert (len(empty.minute()), [link_of(job) for job in empty.jobs.values()]) == (2, [None, None])
     assert "an earlier version took it over" in str(empty.watch.advice)
-    monkeypatch.setattr(cluster, "has_new_rules", True)
+    monkeypatch.setattr(crontab_edits, "PROTOCOL", PROTOCOL)
     empty.edit("0 4", "0 6")
     assert f"{REPORT} already runs this command" in empty.take_over(code=2)
     empty.edit("0 3", "0 5")
