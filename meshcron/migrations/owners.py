@@ -5,7 +5,8 @@ from __future__ import annotations
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.state.state import machine_tags
-from meshcron.service.job_metadata import SOURCE, is_from_user, is_managed, source_of, with_source
+from meshcron.domain.constants import SOURCE
+from meshcron.service.job_metadata import is_from_user, is_managed, source_of, with_source
 from meshcron.service.ownership import is_owned_by_old_rule, machine_of
 
 
