@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 import sys
 from pathlib import Path
 lazy import pwd
@@ -60,12 +59,12 @@ def replace_crontab(file: Path, old: bytes, new: bytes) -> None:
 
     with replacing(path, temporary, durable=False, before=check_unchanged) as stream:
         stream.write(new)
-        os.chown(temporary, about.st_uid, about.st_gid)
-        shutil.copymode(path, temporary)
-        _copy_attributes(path, temporary)
+        os.fchown(stream.fileno(), about.st_uid, about.st_gid)  # not by name, which the directory's owner can replace
+        os.fchmod(stream.fileno(), about.st_mode & 0o777)
+        _copy_attributes(path, stream.fileno())
 
 
-def _copy_attributes(source: Path, target: Path) -> None:
+def _copy_attributes(source: Path, target: int) -> None:
     """Copy the extended attributes, which hold the SELinux label and ACLs. Raises OSError.
 
     shutil.copystat would also copy the modification time, by which cron notices a change.

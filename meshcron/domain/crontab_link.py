@@ -40,16 +40,26 @@ def is_paused_by_crontab(job: Job) -> bool:
     return job.paused_by.startswith(PAUSED_BY_CRONTAB)
 
 
+def is_retired(job: Job) -> bool:
+    """Whether a take-over has disabled the job of a deleted line. Its pause matters only if it is enabled again."""
+    return job.disabled and is_paused_by_crontab(job)
+
+
+def described(user: str, file: str) -> str:
+    """The crontab that cron reads for a Link's user and file."""
+    return f"the crontab of {user}" if user else file
+
+
 def take_over_command(user: str, file: str) -> str:
-    """The command that takes over a crontab. The arguments are those of a Link."""
-    return shlex.join(["meshcron", "import", "crontab", *([file] if file else ["--user", user]), "--take-over"])
+    """The command that takes over the crontab that cron reads. It must never name a file that a user has chosen."""
+    return shlex.join(["meshcron", "import", "crontab", *(["--user", user] if user else [file]), "--take-over"])
 
 
 def pause_explanation(job: Job) -> str:
     """Why a job's crontab has paused it, and the choices; "" = it has not."""
     if not is_paused_by_crontab(job) or not (link := link_of(job)):
         return ""
-    crontab = f"{link.file or f'the crontab of {link.user}'} on {link.machine}"
+    crontab = f"{described(link.user, link.file)} on {link.machine}"
     again = f"To take it over again, run there: {take_over_command(link.user, link.file)}"
     if job.paused_by == DELETED:
         cause = f"Its line is no longer in {crontab}. To keep the job without it: meshcron resume {job.name}"

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from meshcron.cli.base.client import Client
 from meshcron.cli.base.client_only import refusal
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
-from meshcron.cli.base.options import with_optional_client
-from meshcron.cli.base.screen import warn
+from meshcron.cli.base.options import with_optional_client, with_screen
+from meshcron.cli.base.screen import Screen, warn
 from meshcron.cli.files.apply import edit_again
 from meshcron.cli.files.crontabs import Crontab, on_this_machine, wait_for_cron, write_back
 from meshcron.cli.files.take_over import machine_name, plans_of, take_over_lines
@@ -29,9 +29,12 @@ OUTCOMES = {"job": "Added", "same": "Enabled", "changed": "Changed", "gone": "Di
 @click.option("-e", "is_edit", is_flag=True, help="Edit the crontab in your editor.")
 @click.option("-l", "is_list", is_flag=True, help="Print the crontab.")
 @click.option("-u", "user", metavar="USER", help="Owner of the crontab (default: the current user).")
+@with_screen
 @with_optional_client
-def crontab(connect: Callable[[], Client], /, file: str | None, is_edit: bool, is_list: bool, user: str | None) -> None:
-    """List, edit or replace your crontab, and let meshcron run its lines.
+def crontab(
+    connect: Callable[[], Client], screen: Screen, /, file: str | None, is_edit: bool, is_list: bool, user: str | None
+) -> None:
+    """List, edit or replace your crontab, and let meshcron run it.
 
     FILE replaces the crontab; - is standard input. New lines become jobs, edited lines change theirs, and the jobs of
     deleted lines are disabled. The comment above a line names its job.
@@ -44,7 +47,10 @@ def crontab(connect: Callable[[], Client], /, file: str | None, is_edit: bool, i
     if is_list:
         if not saved.text:
             raise Failure(f"no crontab for {saved.user}", NOT_FOUND)
-        click.echo(taken_lines.shown(saved.text).encode(errors="surrogateescape"), nl=False)
+        data = taken_lines.shown(saved.text).encode(errors="surrogateescape")
+        screen.result(
+            {"user": saved.user, "crontab": data.decode(errors="replace")}, lambda: click.echo(data, nl=False)
+        )
         try:
             _warn_of_differences(connect(), saved)
         except Failure as failure:
@@ -58,9 +64,9 @@ def crontab(connect: Callable[[], Client], /, file: str | None, is_edit: bool, i
     _warn_of_differences(client, saved)
     if file:
         [given] = on_this_machine(file, saved.user, system=False, agent="", zone=saved.timezone)
-        _take_over(client, _install(saved, given.text))
+        _take_over(client, screen, _install(saved, given.text))
     else:
-        _take_over(client, _edit(saved))
+        _take_over(client, screen, _edit(saved))
 
 
 def _warn_of_differences(client: Client, saved: Crontab) -> None:
@@ -92,22 +98,23 @@ def _install(saved: Crontab, text: str) -> Crontab:
         raise Failure("; ".join(f"line {line.number}: {line.why}" for line in wrong), USAGE)
     if (new := taken_lines.carried(saved.text, text)) != saved.text:
         wait_for_cron(saved)
-        write_back(saved, new)
+        write_back(saved, new, is_typed=True)
     return replace(saved, text=new)
 
 
-def _take_over(client: Client, installed: Crontab) -> None:
+def _take_over(client: Client, screen: Screen, installed: Crontab) -> None:
     try:
         [plan] = take_over_lines(client, [installed])
     except Failure as failure:
         text = f"{failure}. The crontab is saved, and cron runs the lines that you changed. Repeat the command later"
         raise Failure(text, failure.exit_code) from None
+    screen.result({"user": installed.user, "lines": plan.lines})
     entries = taken_lines.entries(installed.text)
     for line in plan.lines:
         if line["kind"] in OUTCOMES:
             words = line["words"] and f": {line['words']}"
-            click.echo(f'{OUTCOMES[line["kind"]]} job "{line["job"]["name"]}"{words}.', err=True)
-        if line["kind"] in {"job", "changed", "left", "error"}:
+            screen.line(f'{OUTCOMES[line["kind"]]} job "{line["job"]["name"]}"{words}.')
+        if line["kind"] in {"job", "left", "error"}:
             subject = line["job"].get("name") or ((entry := entries.get(line["line"])) and entry.text[:40])
             for remark in line["remarks"]:
                 warn(f"{subject or f'line {line["line"]}'}: {remark}")

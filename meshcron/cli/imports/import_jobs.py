@@ -40,6 +40,7 @@ from meshcron.cli.files.take_over import (
 from meshcron.cli.machine.allowed_users import allow_users
 from meshcron.formats.run_as import accepts_user
 from meshcron.text import secret_variables
+from meshcron.text.cron import taken_lines
 from meshcron.text.cron.cron_environment import UNLIKE_CRON
 from meshcron.text.cron.crontab import DIALECTS
 
@@ -127,6 +128,8 @@ def crontab(
     found = list(map(refused_if_ignored, found)) if take_over else found
     usable = [replace(crontab, standalone=standalone) for crontab in found if not crontab.refusal]
     plans = plans_of(client, usable, dry_run=True, take_over=take_over, run_as=owners_of(usable) if all_users else ())
+    refused = [crontab for crontab in (*found, *(plan.crontab for plan in plans)) if crontab.refusal]
+    plans = [plan for plan in plans if not plan.crontab.refusal]
     new_users = _new_users(client, plans) if all_users and take_over else []
     screen.result(
         [{"file": plan.crontab.place, "agent": plan.crontab.agent, "lines": plan.lines} for plan in plans],
@@ -135,9 +138,11 @@ def crontab(
     if take_over and not dry_run:
         plans = _take_over(client, screen, plans, new_users, yes=yes)
     elif not dry_run and any(plan.count("job") for plan in plans):
-        plans = _add(client, screen, usable, file, all_agents=all_agents, yes=yes)
+        plans = _add(client, screen, [plan.crontab for plan in plans], file, all_agents=all_agents, yes=yes)
     is_pending = not (take_over or dry_run) and any(plan.count("changed", "gone") for plan in plans)
-    _fail_if_incomplete([crontab for crontab in found if crontab.refusal], plans, is_pending=is_pending)
+    _fail_if_incomplete(
+        [*refused, *(plan.crontab for plan in plans if plan.crontab.refusal)], plans, is_pending=is_pending
+    )
 
 
 def _check_options(given: Mapping[str, object]) -> None:
@@ -214,7 +219,14 @@ def _take_over(client: Client, screen: Screen, plans: list[Plan], new_users: Seq
     for words, kinds in counts.items():
         if count := sum(plan.count(*kinds) for plan in plans):
             screen.note(f"{count} {words}")
+    if count := sum(map(_count_unnamed, plans)):
+        screen.note(f"{count} got the name of their job, which now follows the crontab")
     return plans
+
+
+def _count_unnamed(plan: Plan) -> int:
+    entries = taken_lines.entries(plan.crontab.text)
+    return sum(entries[number].is_taken and not entries[number].name for number in plan.jobs)
 
 
 def _give_back(
@@ -270,7 +282,7 @@ def _row(crontab: Crontab, line: dict[str, Any]) -> tuple[object, ...]:
     command = job.get("command") or secret_variables.hidden(crontab.text.split("\n")[line["line"] - 1].strip())
     return (
         line["line"] or "",
-        KINDS[line["kind"]],
+        "taken" if job and line["kind"] == "off" else KINDS[line["kind"]],
         job.get("name", ""),
         when,
         (command if len(command) <= 60 else f"{command[:57]}...").encode(errors="replace").decode(),

@@ -81,6 +81,7 @@ def print_local(screen: Screen, jobs: Sequence[Json]) -> None:
 
 def _row(screen: Screen, job: Json) -> tuple[object, ...]:
     last = job["last_run"] or {}
+    reason = last.get("reason", "")
     skipped = job["next_skip_reason"] and f"next run is skipped: {reason_text(job['next_skip_reason'])}"
     state = "disabled" if job["disabled"] else "paused here" if job["paused"] else ""
     return (
@@ -90,5 +91,5 @@ def _row(screen: Screen, job: Json) -> tuple[object, ...]:
         screen.time_cell(last["scheduled_at"]) if last else EMPTY,
         screen.time_cell(job["next"]),
         job["unreported"],
-        "; ".join(filter(None, (reason_text(last.get("reason", "")), skipped))),
+        "; ".join(filter(None, (reason_text(reason) * (reason != job["next_skip_reason"]), skipped))),
     )

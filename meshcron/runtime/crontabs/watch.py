@@ -13,7 +13,8 @@ from pathlib import Path
 import structlog
 
 from meshcron.crontab_files import is_user, replace_crontab, spool, system_files, user_files
-from meshcron.domain.crontab_link import take_over_command
+from meshcron.domain.crontab_link import DELETED, described, take_over_command
+from meshcron.domain.model import Link
 from meshcron.errors import Diagnostic
 from meshcron.runtime.crontabs.calls import Claim
 from meshcron.runtime.processes.host.crontabs import CrontabReader, Saved, own_user, run_crontab
@@ -36,31 +37,38 @@ class CrontabWatch:
         self._reader = CrontabReader()
         self._settled: dict[Place, Saved] = {}
         """The crontabs as they were when they were last compared with all jobs."""
-        self.warning = Diagnostic()
-        """Names a line that neither cron nor meshcron runs."""
+        self._deleted: dict[str, Link] = {}
+        self._unconverted: list[Place] = []
+        self.warnings: dict[str, Diagnostic] = {}
+        """For each crontab, a line that neither cron nor meshcron runs. The key names the crontab and the job."""
         self.advice: list[Diagnostic] = []
+        """What `meshcron status` shows besides."""
 
     async def run(self, on_warning_changed: Callable[[], None]) -> None:
         """Runs until cancelled."""
         while True:
             await asyncio.sleep(min((second - time.time() - 0.1) % 60 for second in SECONDS) + 0.1)
-            before = self.warning
+            before = self.warnings
             await self.check()
-            if self.warning != before:
+            if self.warnings != before:
                 on_warning_changed()
 
     async def check(self) -> None:
         found = await asyncio.to_thread(self._read_all)
-        claims, are_all = await self._claims(found != self._settled or bool(self.warning)) if found else ((), True)
+        claims, are_all = await self._claims(found != self._settled or bool(self.warnings or self._deleted))
+        await asyncio.to_thread(self._follow, found, claims, are_all=are_all or not found)
+
+    def _follow(self, found: dict[Place, Saved], claims: Sequence[Claim], *, are_all: bool) -> None:
         by_place: dict[Place, list[Claim]] = {place: [] for place in found}
         for claim in claims:
             by_place.get((claim.link.user, claim.link.file), []).append(claim)
-        warnings = await asyncio.to_thread(
-            list, map(_return_lines, found, found.values(), by_place.values(), strict=True)
-        )
+        warnings = dict(warning for place in found for warning in _return_lines(place, found[place], by_place[place]))
         if are_all:
-            self._settled, self.warning = found, next(filter(None, warnings), Diagnostic())
-            self.advice = [_unconverted(place) for place in found if not (by_place[place] or found[place].by_name)]
+            self._settled, self.warnings = found, warnings
+            self._unconverted = [place for place in found if not (by_place[place] or found[place].by_name)]
+        running = (claim.link for claim in claims if not (claim.obstacle or claim.is_paused))
+        self._deleted = {link.names[-1]: link for link in running if self._reader.why_stopped(link) == DELETED}
+        self.advice = [*map(_deleted, self._deleted.values()), *map(_unconverted, self._unconverted)]
 
     def _read_all(self) -> dict[Place, Saved]:
         """The crontabs with taken lines."""
@@ -74,8 +82,8 @@ class CrontabWatch:
         }
 
 
-def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagnostic:
-    """Returns a warning if a line that no job runs stays commented out."""
+def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Iterator[tuple[str, Diagnostic]]:
+    """Yields a warning if a line that no job runs stays commented out."""
     user, file = place
     idle = dict(_idle_lines(saved, claims))
     due = {number: jobs[0] for number, jobs in idle.items() if jobs and not any(claim.obstacle for claim in jobs)}
@@ -92,13 +100,21 @@ def _return_lines(place: Place, saved: Saved, claims: Sequence[Claim]) -> Diagno
     old_lines, new_lines = old.split("\n"), new.split("\n")
     stuck = next((number for number in idle if old_lines[number - 1] == new_lines[number - 1]), 0)
     if not stuck:
-        return Diagnostic()
+        return
     if stuck not in due:
         why = next((f"its job {claim.obstacle}" for claim in idle[stuck] if claim.obstacle), "no job follows it")
     name = saved.entries[stuck].name
-    line = f"{f'the line of {name}' if name else 'a line without its name'} in {_described(place)}"
+    line = f"{f'the line of {name}' if name else 'a line without its name'} in {described(*place)}"
     remedy = f"correct or delete the line, or apply it: {take_over_command(user, file)}"
-    return Diagnostic(f"{line} stays commented out and has no effect, because {why}", remedy)
+    subject = f"{user or file} {name if idle[stuck] else ''}"  # a user can invent any number of other names
+    yield subject, Diagnostic(f"{line} stays commented out and has no effect, because {why}", remedy)
+
+
+def _deleted(link: Link) -> Diagnostic:
+    message = (
+        f"the line of {link.names[-1]} is no longer in {described(link.user, link.file)}, so its next run is skipped"
+    )
+    return Diagnostic(message, f"restore the line, or apply the edit: {take_over_command(link.user, link.file)}")
 
 
 def _idle_lines(saved: Saved, claims: Sequence[Claim]) -> Iterator[tuple[int, list[Claim]]]:
@@ -118,12 +134,8 @@ def _idle_lines(saved: Saved, claims: Sequence[Claim]) -> Iterator[tuple[int, li
 
 
 def _unconverted(place: Place) -> Diagnostic:
-    message = f"meshcron does not notice edits of {_described(place)}, because an earlier version took it over"
+    message = f"meshcron does not notice edits of {described(*place)}, because an earlier version took it over"
     return Diagnostic(message, take_over_command(*place))
-
-
-def _described(place: Place) -> str:
-    return place[1] or f"the crontab of {place[0]}"
 
 
 def _replace(place: Place, old: bytes, new: bytes) -> None:

@@ -77,8 +77,10 @@ class LineLinks:
             return job
         if is_managed(job):
             raise InvalidRequest("line", f"was edited, but a job file defines {job.name}", "change it there")
-        if edited.run_as_user != given.get("run_as_user", "") or job.container:
-            why = f"was edited, but {job.name} now runs as another user or in a container"
+        has_more_secrets = any(f"secrets.{name}" not in link.fields for name in job.secrets or ())
+        is_users_edit = link.user and job.run_as_user and patch.keys() - {"schedule", "description"}
+        if edited.run_as_user != given.get("run_as_user", "") or job.container or (has_more_secrets and is_users_edit):
+            why = f"was edited, but {job.name} now has another user, a container or secrets that the line lacks"
             raise InvalidRequest("line", why, "change the job, or delete it")
         return edited
 

@@ -28,6 +28,8 @@ async def pause_job(
     """
     stored, kept = service.job(name).job, None
     if not until_us and is_paused_by_crontab(stored) and (link := link_of(stored)):
+        if stored.disabled:
+            raise Conflict("name", f"{name!r} is disabled, because its crontab line was deleted", "enable it first")
         await _check_no_new_line(service, name, link)
         kept = replace(link, names=(), is_required=False)
 

@@ -13,8 +13,10 @@ _AFTER_LINE = re.compile(r"#\s?(django)-cronjobs for ")
 _BEGIN = re.compile(rf"#.*?(?:\bbegin|\b(?:managed|generated) by) ({_TOOLS})\b|#\W*(Ansible) managed", re.IGNORECASE)
 _END = re.compile(rf"# end (?:{_TOOLS})\b", re.IGNORECASE)
 
-_NO_PROSE = re.compile(r"^(?:[\d*]\S*\s+[\d*]|[@/~-]|m\s+h\s+dom|DO NOT EDIT|\(.*\)$|\W*$)|=|\s-p\S")
+_NO_PROSE = re.compile(r"^(?:[\d*]\S*\s+[\d*]|[@/~-]|m\s+h\s+dom|DO NOT EDIT|\(.*\)$|\W*$)|=|\s--?\w")
 """Matches a line or setting that is commented out and may have a password, a rule, and the comments that cron adds."""
+
+_PASSWORD_WORD = re.compile(rf"(?:{'|'.join(secret_variables.ENDINGS)}|\bpw)\W*(?::|\bis\b)", re.IGNORECASE)
 
 DESCRIPTION_LINES_MAX = 3
 """A longer comment describes the file."""
@@ -46,7 +48,12 @@ def description(lines: Sequence[str], number: int) -> str:
         if text.startswith("meshcron") and ":" in text[: len("meshcron job:")]:
             continue
         is_prose = line.startswith("#") and not (_NO_PROSE.search(text) or text.startswith("taken over by meshcron"))
-        if not is_prose or secret_variables.hidden(text) != text or not text.replace("\t", " ").isprintable():
+        if (
+            not is_prose
+            or _PASSWORD_WORD.search(text)
+            or secret_variables.hidden(text) != text
+            or not text.replace("\t", " ").isprintable()
+        ):
             break
         found.insert(0, text)
         if len(found) > DESCRIPTION_LINES_MAX:

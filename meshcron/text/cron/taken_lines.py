@@ -16,10 +16,8 @@ from meshcron.text.cron.crontab_schedules import Dialect
 HEADER = "# meshcron: "
 """The start of each line of the explanation above the first name."""
 
-CONTINUED_MAX = 20
-"""How many continuation lines a seal covers."""
-
-_NAME = re.compile(rf"{BYTE_ORDER_MARK}?[ \t]*# meshcron job: (\S+)(?: \[([0-9a-f]{{8}})\])?\s*")
+_JOB = r"[^\s\0-\x1f\x7f-\x9f\udc80-\udcff]{1,255}"
+_NAME = re.compile(rf"{BYTE_ORDER_MARK}?[ \t]*# meshcron job: ({_JOB})(?: \[([0-9a-f]{{8}})\])?\s*")
 
 
 class Entry(NamedTuple):
@@ -58,6 +56,10 @@ def entries(text: str) -> dict[int, Entry]:
     """
     found, below, settings, public = dict[int, Entry](), dict[int, tuple[str, str]](), "", ""
     lines = text.removeprefix(BYTE_ORDER_MARK).split("\n")
+    continued: dict[int, str] = {}  # a digest of the lines that BusyBox appends to a line
+    for number in range(len(lines) - 1, 0, -1):
+        if lines[number - 1].endswith("\\"):
+            continued[number] = _digest(lines[number] + continued.get(number + 1, ""))
     for number, raw in enumerate(lines, 1):
         line = TAKEN_LINE.sub("", raw).strip()
         if comment := _NAME.fullmatch(raw):
@@ -66,12 +68,12 @@ def entries(text: str) -> dict[int, Entry]:
             if not is_taken and SETTING.fullmatch(line):
                 settings, public = _digest(settings + line), _digest(public + secret_variables.hidden(line))
                 continue
-            end = number
-            while end < min(len(lines), number + CONTINUED_MAX) and lines[end - 1].endswith(
-                "\\"
-            ):  # BusyBox continues the line
-                end += 1
-            found[number] = Entry(line, is_taken, _digest(f"{settings}{line}{lines[number:end]}"), public)
+            found[number] = Entry(line, is_taken, _digest(settings + line + continued.get(number, "")), public)
+    return _with_names(found, below)
+
+
+def _with_names(found: dict[int, Entry], below: Mapping[int, tuple[str, str]]) -> dict[int, Entry]:
+    """`below` has each name and its seal, by the number of the next line."""
     claimed = {at for at, (_, seal) in below.items() if at in found and found[at].seal == seal}
     free = defaultdict[str, list[int]](list)
     for at in sorted(found.keys() - claimed, key=lambda at: (not found[at].is_taken, -at)):  # active lines are last
@@ -89,11 +91,17 @@ def entries(text: str) -> dict[int, Entry]:
     return found
 
 
+def leftovers(found: Mapping[int, Entry]) -> set[int]:
+    """The taken lines without a name whose original a tool has added again. Restoring one would double its work."""
+    originals = {entry.seal for entry in found.values() if entry.name or not entry.is_taken}
+    return {at for at, entry in found.items() if entry.is_taken and not entry.name and entry.seal in originals}
+
+
 def marked(text: str, jobs: Mapping[int, str], header: Iterable[str]) -> str:
     """The text with these lines commented out, each below the name of its job."""
     found = entries(text)
     taken = {at: found[at]._replace(is_taken=True, name=name, name_seal=found[at].seal) for at, name in jobs.items()}
-    return _written(text, found | taken, header)
+    return _written(text, found | taken, header, leftovers(found | taken))
 
 
 def shown(text: str) -> str:
@@ -118,27 +126,26 @@ def carried(saved: str, text: str) -> str:
 
 
 def returned(
-    text: str, numbers: Container[int], *, system: bool, dialect: Dialect, is_user: Callable[[str], bool]
+    text: str, numbers: Iterable[int], *, system: bool, dialect: Dialect, is_user: Callable[[str], bool]
 ) -> str:
-    """The text with these taken lines active, except those for which cron would ignore the file."""
+    """The text with these taken lines active, except those that cron would not accept."""
     lines = text.split("\n")
-    for line in read(text, system=system, dialect=dialect):
-        raw = lines[line.number - 1]
-        if line.kind == "taken" and line.number in numbers and (not system or is_user(line.user)):
-            active = TAKEN_LINE.sub(r"\1", raw)
-            alone = f"{active.removeprefix(BYTE_ORDER_MARK)}\n"
-            if dialect != "debian" or not ignored_because(alone, read(alone, system=system, dialect=dialect)):
-                lines[line.number - 1] = active + "\n" * (line.number == len(lines))
+    for number in numbers:
+        active = TAKEN_LINE.sub(r"\1", lines[number - 1])
+        parsed = read(alone := f"{active.removeprefix(BYTE_ORDER_MARK)}\n", system=system, dialect=dialect)
+        is_job = [line.kind for line in parsed] == ["job"] and (not system or is_user(parsed[0].user))
+        if is_job and not ignored_because(alone, parsed):
+            lines[number - 1] = active + "\n" * (number == len(lines))
     return "\n".join(lines)
 
 
-def without_names(text: str, active: Container[int]) -> str:
-    """The text without the comments that a take-over has added, and with these lines active."""
+def without_names(text: str, active: Container[int], dropped: Container[int] = ()) -> str:
+    """The text without the comments that a take-over has added. The other arguments are line numbers."""
     lines = (TAKEN_LINE.sub(r"\1", line) if at in active else line for at, line in enumerate(text.split("\n"), 1))
-    return _written("\n".join(lines), {}, ())
+    return _written("\n".join(lines), {}, (), dropped)
 
 
-def _written(text: str, wanted: Mapping[int, Entry], header: Iterable[str]) -> str:
+def _written(text: str, wanted: Mapping[int, Entry], header: Iterable[str], dropped: Container[int] = ()) -> str:
     """Give these lines their names and prefixes, and remove all other names."""
     start = BYTE_ORDER_MARK if text.startswith(BYTE_ORDER_MARK) else ""  # cron may ignore the file because of it
     lines, above = list[str](), [HEADER + line for line in header]
@@ -147,7 +154,7 @@ def _written(text: str, wanted: Mapping[int, Entry], header: Iterable[str]) -> s
             lines += *above, f"# meshcron job: {entry.name}{entry.name_seal and f' [{entry.name_seal}]'}"
             lines.append(TAKEN_OVER * entry.is_taken + TAKEN_LINE.sub(r"\1", line))
             above = []
-        elif not (_NAME.fullmatch(line) or line.startswith(HEADER)):
+        elif not (number in dropped or _NAME.fullmatch(line) or line.startswith(HEADER)):
             lines.append(line)
     return start + "\n".join(lines)
 

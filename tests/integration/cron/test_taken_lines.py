@@ -1,6 +1,7 @@
 """A real agent follows the crontabs of its machine, which the real program crontab installs."""
 
 import json
+import os
 
 import pytest
 
@@ -63,3 +64,28 @@ def test_all_users_are_taken_over_at_once_and_a_line_that_returns_to_cron_pauses
     assert (job()["health"]["needs_attention"], len(mails())) == (False, 1)
     machine.meshcron("import", "crontab", "--all-users", "--give-back", "--yes")
     assert (spool.read_text().endswith(ALICE), (machine.root / "etc/crontab").read_text()) == (True, SYSTEM)
+
+
+def test_what_a_user_controls_neither_stops_root_nor_misleads_it(machine):
+    spool, home = machine.root / "spool/cron/crontabs", machine.root / "home/alice"
+
+    def all_users(option):
+        with pytest.raises(AssertionError, match=r"returncode=2.*crontabs/alice on \S+ is skipped"):
+            machine.meshcron("import", "crontab", "--all-users", option, "--yes")
+        return TAKEN_OVER in (spool / "homeless").read_text()
+
+    for unusable in (b"@daily echo gr\xfc\xdfe\n", b"@daily 5 an anacrontab\n"):
+        (spool / "alice").write_bytes(unusable)
+        assert all_users("--take-over")
+    (spool / "alice").write_bytes(TAKEN_OVER.encode() + b"@daily echo gr\xfc\xdfe\n")
+    machine.meshcron("import", "crontab", "--all-users", "--give-back", "--yes")
+    assert [TAKEN_OVER.encode() in (spool / user).read_bytes() for user in ("alice", "homeless")] == [False, False]
+
+    (home / "link").symlink_to(spool / "homeless")
+    (home / "own").write_text("@daily id\n")
+    for path in (home, home / "own"):
+        os.chown(path, 4001, 4001)
+    for arguments in ([home / "link", "--user", "alice"], [home / "own"], [home / "own", "--system"]):
+        with pytest.raises(AssertionError, match="alice can change this file"):
+            machine.meshcron("import", "crontab", *map(str, arguments), "--dry-run")
+    assert "alice-id" in machine.meshcron("import", "crontab", str(home / "own"), "--user", "alice", "--dry-run")

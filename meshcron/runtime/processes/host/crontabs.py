@@ -15,7 +15,7 @@ from meshcron.domain.model import Link
 from meshcron.text.cron.taken_lines import Entry, entries
 
 BYTES_MAX, LINES_MAX = 2 * 1024 * 1024, 10_010
-"""Twice what an import accepts. A larger file counts as unreadable."""
+"""Twice what an import accepts. A larger file counts as empty, which pauses its jobs."""
 
 SAVING_SECONDS = 1.0
 """For this long, an empty or missing file may be one that an editor is saving."""
@@ -95,9 +95,8 @@ def _content(path: Path, user: str) -> bytes | None:
         return done.stdout if not done.returncode or b"no crontab" in done.stderr else None
 
 
-def _parsed(data: bytes) -> Saved | None:
-    if len(data) > BYTES_MAX or data.count(b"\n") > LINES_MAX:
-        return None
-    found = entries(data.decode(errors="surrogateescape"))
+def _parsed(data: bytes) -> Saved:
+    is_too_large = len(data) > BYTES_MAX or data.count(b"\n") > LINES_MAX
+    found = {} if is_too_large else entries(data.decode(errors="surrogateescape"))
     by_name = {entry.name: entry for entry in found.values() if entry.name}
     return Saved(data, found, by_name, frozenset(entry.digest for entry in found.values() if not entry.is_taken))

@@ -1,5 +1,6 @@
 """meshcron runs a line only while it is commented out and unchanged. Otherwise cron runs what the crontab says."""
 
+import asyncio
 import os
 import random
 import re
@@ -133,17 +134,17 @@ def test_the_agent_warns_instead_of_returning_the_line_of_a_job_that_does_not_fo
     stage.run(*command)
     stage.edit("/srv", "/data")
     assert runners(stage)[1] == ["0 4 * * * report"]
-    assert f"the line of {TIDY} in the crontab of root stays commented out" in str(stage.watch.warning)
+    assert f"the line of {TIDY} in the crontab of root stays commented out" in str(stage.watch.warnings)
     stage.edit(f"{TAKEN_OVER}0 3 * * * tidy\n", "")
     stage.minute()
-    assert not stage.watch.warning
+    assert not stage.watch.warnings
 
 
 @pytest.mark.parametrize("line", ["61 3 * * * tidy", "0 3 * * tidy", "A=1", "0 3 * * * " + "x" * 999, ""])
 def test_a_line_that_would_make_cron_ignore_the_file_stays_a_comment(stage, line):
     stage.edit("0 3 * * * tidy", line)
     assert runners(stage) == (["0 4 * * * report"], [])
-    assert "cron would not accept it" in str(stage.watch.warning)
+    assert "cron would not accept it" in str(stage.watch.warnings)
     assert "commented out and invalid" in stage.take_over(code=2)
     assert "stays commented out" in stage.import_("--give-back")
     assert runners(stage) == ([], ["0 4 * * * report"])
@@ -154,7 +155,7 @@ def test_a_line_that_has_lost_its_name_returns_to_cron_unless_its_job_is_disable
     stage.take_over(f"{stage.text}{TAKEN_OVER}@daily its job was deleted\n")
     stage.save(re.sub(f"# meshcron job: {TIDY}.*\n", "", stage.text).replace("0 3", f"0 {hour}"))
     stage.run("disable", TIDY)
-    assert (runners(stage), bool(stage.watch.warning)) == ((["0 4 * * * report"], []), True)
+    assert (runners(stage), bool(stage.watch.warnings)) == ((["0 4 * * * report"], []), True)
     stage.run("enable", TIDY)
     assert runners(stage) == (["0 4 * * * report"], [f"0 {hour} * * * tidy"])
 
@@ -169,6 +170,17 @@ def test_a_restored_crontab_undoes_the_later_edits(stage, edit, is_seen_by_agent
         assert "0 3 * * * tidy" in runners(stage)[1]
     stage.take_over()
     assert (runners(stage), stage.jobs[TIDY].env["DIR"]) == ((["0 3 * * * tidy", "0 4 * * * report"], []), "/srv")
+
+
+@pytest.mark.parametrize("take_overs", [0, 2])
+def test_a_line_that_a_deploy_has_added_again_is_given_back_once(stage, take_overs):
+    stage.save(f"{stage.text}0 3 * * * tidy\n")
+    for _ in range(take_overs):
+        stage.take_over()
+        assert runners(stage) == (["0 3 * * * tidy", "0 4 * * * report"], [])
+        stage.save(f"{stage.text}0 3 * * * tidy\n")
+    assert "no job" not in stage.import_("--give-back")
+    assert (runners(stage), TAKEN_OVER in stage.text) == (([], ["0 3 * * * tidy", "0 4 * * * report"]), False)
 
 
 def test_a_restored_comment_returns_to_cron_if_its_job_is_paused_by_then(stage):
@@ -189,7 +201,7 @@ def test_a_job_of_a_file_outlives_its_line_but_does_not_run_beside_it(stage, tmp
 def test_a_line_does_not_change_a_job_that_now_runs_as_another_user(stage):
     stage.run("set", TIDY, "--user", "alice")
     stage.edit("tidy\n", "other\n")
-    assert "now runs as another user" in stage.take_over(code=2)
+    assert "now has another user" in stage.take_over(code=2)
     assert stage.jobs[TIDY].command == "tidy"
 
 
@@ -342,3 +354,44 @@ def test_each_line_has_exactly_one_runner_through_random_edits(empty, seed):
         assert (plain(stage.text), stage.text.count(FOREIGN)) == (expected, expected.count(FOREIGN))
         assert step not in {"take over", "crontab"} or {command for _, command, _ in theirs} <= {"sync"}
         earlier.append(stage.text)
+
+
+def test_status_names_a_deleted_line_before_its_job_is_due(stage):
+    stage.minute()
+    stage.save("")
+    for _ in range(2):
+        asyncio.run(stage.watch.check())
+    assert [f"the line of {name} is no longer in" in str(stage.watch.advice) for name in (TIDY, REPORT)] == [True, True]
+
+
+def test_a_name_with_odd_bytes_is_no_name(empty):
+    empty.file.write_bytes(b"# meshcron job: a\xffb\n# meshcron job: \x1b[2J\n" + f"{TAKEN_OVER}@daily x\n".encode())
+    empty.minute()
+    assert empty.watch.warnings == {}
+
+
+def test_the_advice_for_the_copy_of_a_crontab_names_the_real_one_and_its_user(empty, tmp_path):
+    """Root would take over the file, which a user can change, as its own."""
+    (tmp_path / "home").mkdir()
+    (copy := tmp_path / "home" / ".copy").write_text(TEXT)
+    empty.import_(str(copy), "--take-over")
+    empty.save(TEXT)
+    assert runners(empty)[0] == []
+    reason = empty.admin("GET", f"/v1/jobs/{TIDY}").json["health"]["reason"]
+    assert ("--user root --take-over" in reason, ".copy" in reason) == (True, False)
+
+
+def test_a_users_line_neither_finds_nor_changes_a_job_with_an_admins_secret(empty, tmp_path):
+    def take_over():
+        body = {"crontab": file.read_text(), "user": "alice", "file": "", "take_over": True, "run_as": ["alice"]}
+        [line] = empty.admin("POST", "/v1/import", body).json["lines"]
+        file.write_text(taken_lines.marked(file.read_text(), {line["line"]: line["job"]["name"]}, ()))
+        return line["kind"], line["job"]["name"]
+
+    (file := tmp_path / "alice").write_text("0 2 * * * report\n")
+    empty.run("secret", "set", "DBPW", typed="hunter22")
+    empty.run("add", "theirs", "0 2 * * *", "--on", "agent1", "--user", "alice", "--secret", "DBPW", "--", "report")
+    assert take_over() == ("job", "alice-report")
+    empty.run("set", "alice-report", "--secret", "DBPW")
+    file.write_text(file.read_text().replace("* report", "* printenv DBPW"))
+    assert (take_over()[0], empty.jobs["alice-report"].command) == ("error", "report")
