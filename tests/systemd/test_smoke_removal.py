@@ -7,11 +7,10 @@ from tests.systemd.test_smoke_purge import INSTALL, build_package
 
 pytestmark = pytest.mark.systemd
 
-FILES = """set -e
+PACKAGE_FILES = """set -e
 install -Dt meshcron/DEBIAN /src/conf/debian/{postinst,prerm,postrm}
 install -Dm 644 -t meshcron/lib/systemd/system /src/conf/meshcron.service
 ln -s /opt/meshcron/bin/meshcron /usr/bin
-echo '0 0 1 1 * root echo backup' >/etc/cron.d/mine
 """
 TAKE_OVER = "meshcron import crontab /etc/cron.d/mine --take-over --yes"
 
@@ -29,7 +28,7 @@ def is_in_cron(machine):
 
 def test_a_crontab_line_has_one_scheduler_after_an_upgrade_a_removal_and_a_new_installation(machines):
     machine = machines.add_with_package()
-    machine.run(FILES)
+    machine.run(f"{PACKAGE_FILES}echo '0 0 1 1 * root echo backup' >/etc/cron.d/mine")
     build_package(machine, "meshcron")
     machine.run(f"{INSTALL} && {TAKE_OVER} && {INSTALL}")
     assert runners(machine) == (False, True)
