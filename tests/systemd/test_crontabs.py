@@ -105,7 +105,9 @@ def test_two_commands_take_over_a_machine_and_each_line_then_runs_once_whoever_e
         runners = {"anna_old": NOBODY, "anna_new": MESHCRON, "anna_deleted": NOBODY, "anna_added": MESHCRON}
         minutes.run(machine, as_user("anna", edit), **runners)
         replace = as_user("carl", "cat >file && crontab file")
-        minutes.run(machine, replace, lines("carl_same", "carl_new"), carl_same=CRON, carl_new=CRON, carl_dropped=NOBODY)
+        minutes.run(
+            machine, replace, lines("carl_same", "carl_new"), carl_same=CRON, carl_new=CRON, carl_dropped=NOBODY
+        )
         minutes.run(machine, as_user("dora", "crontab -r"), dora_resumed=NOBODY, dora_removed=NOBODY)
         minutes.expect("Ansible changes nothing", "changed=0" in minutes.run(machine, ANSIBLE.format("present")), True)
         minutes.next()
@@ -282,7 +284,9 @@ def test_a_crontab_that_the_last_release_took_over_is_converted_and_its_user_kee
 
         minutes.expect("her jobs after the upgrade", her_jobs(), {names[label] for label in anna.taken})
         minutes.run(machine, TAKE_OVER)
-        minutes.expect("the jobs", {label: job["name"] for label, job in jobs(machine).items() if label in names}, names)
+        minutes.expect(
+            "the jobs", {label: job["name"] for label, job in jobs(machine).items() if label in names}, names
+        )
         minutes.expect("named lines", machine.run(CRONTABS).count("# meshcron job: "), len(names))
         minutes.expect("her jobs after the conversion", her_jobs(), {names[label] for label in anna.taken})
         minutes.next()

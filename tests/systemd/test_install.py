@@ -92,7 +92,7 @@ def test_uninstall_of_the_last_machine_restores_crontabs_and_keeps_its_jobs(mach
     machine.run("echo '1 2 * * * echo a' | crontab -; echo '3 4 * * * root echo b' >/etc/cron.d/mine")
     before = machine.run(crontabs)
     machine.run(f"{INSTALL} && {take_over} && meshcron add own @daily -- true")
-    assert machine.run(crontabs).count("taken over") == 2
+    assert machine.run(crontabs).count("# taken over") == 2
     assert machine.attempt("meshcron uninstall --purge").returncode == 130
     assert machine.json("meshcron uninstall --json")["left_cluster"] is False
     assert (machine.run(crontabs), service(machine, "LoadState", "MainPID")) == (before, ["not-found", "0"])
@@ -102,7 +102,7 @@ def test_uninstall_of_the_last_machine_restores_crontabs_and_keeps_its_jobs(mach
     machine.run(f"{take_over} && systemctl stop meshcron")
     stopped = machine.attempt("meshcron uninstall")
     assert (stopped.returncode, "--force" in stopped.stderr, service(machine, "LoadState")) == (4, True, ["loaded"])
-    assert "still enabled" in machine.run("meshcron uninstall --force --purge --yes 2>&1")
+    assert "cron runs the lines of" in machine.run("meshcron uninstall --force --purge --yes 2>&1")
     assert machine.run(crontabs) == before
     assert machine.run("find /etc /opt /var/lib /usr/local -iname '*meshcron*'") == ""
 
