@@ -4,6 +4,7 @@ Real minutes pass, so each test changes many lines in the same minute. `-s` show
 """
 
 import shutil
+import subprocess
 
 import pytest
 
@@ -199,11 +200,13 @@ def test_lines_run_once_on_a_worker_and_the_standalone_ones_also_without_a_leade
     worker.run(f"{INSTALL} --no-start && meshcron config set voter never && meshcron config set run_as ben,carl")
     worker.run(f"meshcron install --invite {voter.run('meshcron invite').split()[-1]}")
     add_receiver(voter)
+    worker.run("cat >token", voter.run("meshcron token add import --role editor"))
+    take_over = "meshcron import crontab --token-file token --take-over --yes"
     with Minutes(worker) as minutes:
         ben, carl = Crontab(minutes, worker, "ben"), Crontab(minutes, worker, "carl")
         site = Crontab(minutes, worker, "root", "/etc/cron.d/site")
-        minutes.run(worker, "meshcron import crontab --user carl --no-standalone --take-over --yes", **carl.taken)
-        minutes.run(worker, TAKE_OVER, **ben.taken, **site.taken)
+        minutes.run(worker, f"{take_over} --user carl --no-standalone", **carl.taken)
+        minutes.run(worker, f"{take_over} --all-users", **ben.taken, **site.taken)
         minutes.next()
 
         carl.edit()
@@ -218,7 +221,7 @@ def test_lines_run_once_on_a_worker_and_the_standalone_ones_also_without_a_leade
         minutes.next()
 
         minutes.run(voter, "systemctl start meshcron")
-        minutes.run(worker, TAKE_OVER, **all_with(MESHCRON, ben, carl, site))
+        minutes.run(worker, f"{take_over} --all-users", **all_with(MESHCRON, ben, carl, site))
         minutes.finish()
 
 
@@ -253,13 +256,12 @@ def test_lines_run_once_with_an_agent_that_runs_as_their_user(machines):
         check_edits(minutes, machine, [Crontab(minutes, machine, "anna")], meshcron, "")
 
 
-def test_lines_run_once_beside_the_crond_of_busybox(machines):
+def test_lines_run_once_beside_the_crond_of_busybox(machines, tmp_path):
     with BusyBox(machines, "amd64") as nas:
-        for layer in (layers.python(), *machines.package_layers):
-            shutil.copytree(layer, nas.disk, symlinks=True, dirs_exist_ok=True)
-        shutil.copytree("/usr/share/zoneinfo", nas.disk / "usr/share/zoneinfo", symlinks=True)
+        bundle = subprocess.check_output([layers.CHECKOUT / "scripts/bundle", "amd64", tmp_path], text=True).strip()
+        shutil.copy(bundle, nas.disk / "bundle.tar.gz")
         nas.run("mkdir -p /usr/sbin /var/spool/cron/crontabs && ln -s /bin/busybox /usr/sbin/crond && crond")
-        nas.run(INSTALL)
+        nas.run("tar xzf /bundle.tar.gz && meshcron-*/meshcron install")
         with Minutes(nas) as minutes:
             check_edits(minutes, nas, [Crontab(minutes, nas, "root")], "meshcron", "--all-users")
 
