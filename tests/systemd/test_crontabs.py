@@ -102,7 +102,7 @@ def test_two_commands_take_over_a_machine_and_each_line_then_runs_once_whoever_e
 
         ben.edit()
         site.edit()
-        edit = editing("s/anna_old$/anna_new/; /anna_deleted$/d; $a * * * * * beat anna_added", "meshcron crontab -e")
+        edit = editing("s/anna_old$/anna_new/; /anna_deleted$/d; 1i * * * * * beat anna_added", "meshcron crontab -e")
         runners = {"anna_old": NOBODY, "anna_new": MESHCRON, "anna_deleted": NOBODY, "anna_added": MESHCRON}
         minutes.run(machine, as_user("anna", edit), **runners)
         replace = as_user("carl", "cat >file && crontab file")
