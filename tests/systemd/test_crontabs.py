@@ -139,6 +139,46 @@ def test_two_commands_take_over_a_machine_and_each_line_then_runs_once_whoever_e
         minutes.expect_pauses(machine, [{ben.old: ben.new, site.old: site.new}.get(one, one) for one in paused])
 
 
+REWRITES = {
+    "copy": ("cat", MESHCRON, MESHCRON),
+    "order": ("sort -u", MESHCRON, MESHCRON),
+    "setting": ("sed '1i GREETING=hello'", CRON, CRON),
+    "filter": ("grep -v _one", NOBODY, MESHCRON),
+    "deploy": ("sed '$a * * * * * beat deploy_one'", CRON, MESHCRON),
+    "nameless": ("grep -v 'meshcron job'", CRON, CRON),
+    "tidy": ("sed '/^#/d'", NOBODY, NOBODY),
+    "typo": ("sed '/_one/s/: [*]/: 61/'", NOBODY, MESHCRON),
+    "stopped": ("sed '1i GREETING=hello'", NOBODY, CRON),
+}
+"""For each user: a filter between `crontab -l` and `crontab -`, and who then runs the two lines. The first job of
+`stopped` is disabled."""
+
+
+def test_lines_run_once_after_scripts_have_rewritten_their_crontabs(machines):
+    machine = machines.add_with_package()
+    machine.run(INSTALL)
+    add_users(machine, *REWRITES)
+    with Minutes(machine) as minutes:
+        labels = {user: (f"{user}_one", f"{user}_two") for user in REWRITES}
+        for user, both in labels.items():
+            minutes.run(machine, f"crontab -u {user} -", lines(*both), **dict.fromkeys(both, CRON))
+        minutes.run(machine, TAKE_OVER, **{label: MESHCRON for both in labels.values() for label in both})
+        minutes.run(machine, f"meshcron disable {jobs(machine)['stopped_one']['name']}", stopped_one=NOBODY)
+        after = {}
+        for user, (command, *runners) in REWRITES.items():
+            changed = dict(zip(labels[user], runners, strict=True))
+            minutes.run(machine, as_user(user, f"crontab -l | {command} | crontab -"), **changed)
+            after |= changed
+        minutes.next()
+
+        running = [label for label, runner in after.items() if runner]
+        minutes.run(machine, TAKE_OVER, fails=True, **dict.fromkeys(running, MESHCRON))  # it reports the typo
+        minutes.next()
+
+        minutes.run(machine, GIVE_BACK, **dict.fromkeys(running, CRON), stopped_one=CRON)
+        minutes.finish()
+
+
 def test_lines_run_once_through_a_give_back_without_an_agent_and_the_removal_of_the_package(machines):
     machine = machines.add_with_package()
     machine.run(PACKAGE_FILES)

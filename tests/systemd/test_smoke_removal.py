@@ -43,8 +43,9 @@ def test_a_crontab_line_has_one_scheduler_after_an_upgrade_a_removal_and_a_new_i
     machine.run(INSTALL)
     assert runners(machine) == (True, False)
 
+    # Without the agent, nothing disables the job.
     machine.run(f"{TAKE_OVER} && meshcron uninstall --force && meshcron install")
-    assert runners(machine) == (True, False)
+    assert runners(machine) == (True, True)
 
     machine.run(f"{TAKE_OVER} && systemctl stop meshcron && dpkg --remove meshcron")
     assert is_in_cron(machine)
