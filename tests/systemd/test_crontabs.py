@@ -241,12 +241,12 @@ def test_lines_run_once_on_a_worker_and_the_standalone_ones_also_without_a_leade
     worker.run(f"meshcron install --invite {voter.run('meshcron invite').split()[-1]}")
     add_receiver(voter)
     worker.run("cat >token", voter.run("meshcron token add import --role editor"))
-    take_over = "meshcron import crontab --token-file token --take-over --yes"
+    importing = "meshcron import crontab --token-file token --yes"
     with Minutes(worker) as minutes:
         ben, carl = Crontab(minutes, worker, "ben"), Crontab(minutes, worker, "carl")
         site = Crontab(minutes, worker, "root", "/etc/cron.d/site")
-        minutes.run(worker, f"{take_over} --user carl --no-standalone", **carl.taken)
-        minutes.run(worker, f"{take_over} --all-users", **ben.taken, **site.taken)
+        minutes.run(worker, f"{importing} --take-over --user carl --no-standalone", **carl.taken)
+        minutes.run(worker, f"{importing} --take-over --all-users", **ben.taken, **site.taken)
         minutes.next()
 
         carl.edit()
@@ -261,7 +261,12 @@ def test_lines_run_once_on_a_worker_and_the_standalone_ones_also_without_a_leade
         minutes.next()
 
         minutes.run(voter, "systemctl start meshcron")
-        minutes.run(worker, f"{take_over} --all-users", **all_with(MESHCRON, ben, carl, site))
+        minutes.run(worker, f"{importing} --take-over --all-users", **all_with(MESHCRON, ben, carl, site))
+        minutes.next()
+
+        minutes.run(voter, "systemctl stop meshcron")
+        minutes.run(worker, f"{importing} --give-back --user ben", **all_with(CRON, ben))
+        minutes.run(worker, GIVE_BACK, **all_with(CRON, carl, site))  # without a token
         minutes.finish()
 
 
