@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -130,7 +131,8 @@ def test_imported_crontab_lines_keep_their_machine_user_time_zone_and_schedule(m
     first.import_crontab("--user", "alice", "--take-over")
     # The agent may not run jobs as bob, so his lines are not taken over.
     assert "stays with cron" in first.import_crontab("--user", "bob", "--take-over").stdout
-    parts = {file: (first.root / file).read_bytes().split(b"# taken over by meshcron: ") for file in FILES}
+    texts = {file: re.sub(rb"(?m)^# meshcron.*\n", b"", (first.root / file).read_bytes()) for file in FILES}
+    parts = {file: text.split(b"# taken over by meshcron: ") for file, text in texts.items()}
     assert [len(one) - 1 for one in parts.values()] == [5, 5, 5, 0]
     assert {file: b"".join(one) for file, one in parts.items()} == before
     enabled = {f"true {number}" for number in range(15)}
@@ -157,4 +159,4 @@ def test_the_crontab_import_reports_why_cron_ignores_a_file(machines: list[Machi
     # Taking over a symlink in /etc/cron.d edits its target.
     os.chown(machine.root / "etc/linked", 0, 0)
     machine.import_crontab("/etc/cron.d/link", "--take-over")
-    assert (machine.root / "etc/linked").read_text() == "# taken over by meshcron: @yearly root true 4\n"
+    assert (machine.root / "etc/linked").read_text().endswith("]\n# taken over by meshcron: @yearly root true 4\n")

@@ -97,7 +97,7 @@ def _install(saved: Crontab, text: str) -> Crontab:
     if wrong := [line for line in parsed if line.kind == "error" and lines[line.number - 1] not in accepted]:
         raise Failure("; ".join(f"line {line.number}: {line.why}" for line in wrong), USAGE)
     if (new := taken_lines.carried(saved.text, text)) != saved.text:
-        wait_for_cron(saved)
+        wait_for_cron(saved, steps=2)  # the take-over follows, before the agent returns an edited line
         write_back(saved, new, is_typed=True)
     return replace(saved, text=new)
 

@@ -20,8 +20,8 @@ from meshcron.runtime.crontabs.calls import Claim
 from meshcron.runtime.processes.host.crontabs import CrontabReader, Saved, own_user, run_crontab
 from meshcron.text.cron.taken_lines import returned
 
-SECONDS = (50.0, 59.0)
-"""When in each minute the crontabs are read. cron reads them just after the full minute."""
+SECONDS = (56.5, 59.0)
+"""When in each minute the crontabs are read. cron reads them just after the full minute, and our commands wait."""
 
 Place = tuple[str, str]
 """The user of a crontab, or else the file of a system crontab."""

@@ -200,7 +200,8 @@ def test_a_crontab_is_imported_as_disabled_jobs_and_then_taken_over(cli: Cli, tm
     assert "--take-over" in result.stderr
     assert "disabled" in cli("ls", "tidy-agent1").stdout
     cli(*import_, "--take-over", "--yes")
-    assert crontab.read_text() == "\ufeffSHELL=/bin/sh\n# taken over by meshcron: 0 3 * * * /usr/bin/tidy --all\n"
+    first, *_, last = crontab.read_text().splitlines()
+    assert (first, last) == ("\ufeffSHELL=/bin/sh", "# taken over by meshcron: 0 3 * * * /usr/bin/tidy --all")
     assert "disabled" not in cli("ls", "tidy-agent1").stdout
     cli("rm", "tidy-agent1")
 

@@ -221,7 +221,7 @@ def test_a_crontab_that_the_agent_does_not_see_stops_no_job_and_its_header_says_
     (other := tmp_path / ".container").mkdir()
     monkeypatch.setattr(crontab_files, "SPOOLS", (str(other),))
     empty.take_over(TEXT)
-    assert (len(empty.minute()), "does not notice edits" in empty.text) == (2, True)
+    assert (len(empty.minute()), "Edits have no effect" in empty.text) == (2, True)
 
 
 def test_a_crontab_that_cannot_be_read_for_a_moment_stops_no_job(stage, monkeypatch):
