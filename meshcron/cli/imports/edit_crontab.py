@@ -36,8 +36,8 @@ def crontab(
 ) -> None:
     """List, edit or replace your crontab, and let meshcron run it.
 
-    FILE replaces the crontab; - is standard input. New lines become jobs, edited lines change theirs, and the jobs of
-    deleted lines are disabled. The comment above a line names its job.
+    FILE replaces the crontab; - is standard input, and /dev/null empties it. New lines become jobs, edited lines change
+    theirs, and the jobs of deleted lines are disabled. The comment above a line names its job.
     """
     if sys.platform != "linux":
         raise refusal("crontab")
@@ -117,6 +117,6 @@ def _take_over(client: Client, screen: Screen, installed: Crontab) -> None:
         if line["kind"] in {"job", "left", "error"}:
             subject = line["job"].get("name") or ((entry := entries.get(line["line"])) and entry.text[:40])
             for remark in line["remarks"]:
-                warn(f"{subject or f'line {line["line"]}'}: {remark}")
+                warn(f"{subject}: {remark}" if subject else remark)
     if plan.count("error"):
         raise Failure("the crontab is saved, but meshcron cannot run all of its lines", USAGE)

@@ -56,6 +56,12 @@ class LineLinks:
         unseen = f"the agent on {place.machine} cannot read this crontab, so repeat the take-over after each edit"
         return "" if self.is_followed else unseen
 
+    def is_in_crontab(self, job: Job) -> bool:
+        """Whether a job has taken over a line of this crontab."""
+        link, place = link_of(job), self._place
+        is_here = link is not None and link.is_on(place.machine, place.node_id)
+        return bool(link and link.names and is_here and (link.user, link.file) == (place.user, place.file))
+
     def leave(self, numbers: Iterable[int]) -> None:
         """Note the lines that no job replaces."""
         self._others = tuple(sorted({self.entries[number].digest for number in numbers})[:OTHERS_MAX])

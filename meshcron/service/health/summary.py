@@ -22,7 +22,9 @@ def with_statuses(service: Service, message: Message, time: Callable[[int], str]
     statuses = Statuses(catalog, service.cluster.member_views(), service.cluster.cluster_wall_us())
     receivers, records = service.receivers(), catalog.health.by_job
     uids = {uid for uid in records if any(record.problems or record.overdue for record in records[uid].values())}
-    uids.update(catalog.health.suspensions)
+    uids.update(
+        catalog.health.suspensions, (attrs.uid for attrs in service.all_job_attributes() if attrs.job.paused_by)
+    )
     jobs = filter(None, (catalog.named(service.job_name(uid)) for uid in uids))
     troubled = [
         (WORDS.index(status.status), attrs.job.name, status)

@@ -17,6 +17,7 @@ from meshcron.runtime.processes.host import crontabs as reader
 from meshcron.service.actions import crontab_edits
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import TAKEN_OVER, ignored_because, read
+from tests.unit.api.api_client import Client
 from tests.unit.api.jobs.crontab_stage import Stage
 
 TEXT = "DIR=/srv\n# Tidy up\n0 3 * * * tidy\n0 4 * * * report\n"
@@ -395,3 +396,18 @@ def test_a_users_line_neither_finds_nor_changes_a_job_with_an_admins_secret(empt
     empty.run("set", "alice-report", "--secret", "DBPW")
     file.write_text(file.read_text().replace("* report", "* printenv DBPW"))
     assert (take_over()[0], empty.jobs["alice-report"].command) == ("error", "report")
+
+
+def test_a_user_who_got_her_token_late_adds_no_second_job_for_a_line_of_the_admins(empty, tmp_path):
+    def take_over(client):
+        body = {"crontab": file.read_text(), "user": "alice", "file": "", "take_over": True, "run_as": ["alice"]}
+        return client("POST", "/v1/import", body).json["lines"]
+
+    (file := tmp_path / "alice").write_text("0 2 * * * edited\n@daily same\n@daily deleted\n")
+    names = {line["line"]: line["job"]["name"] for line in take_over(empty.admin)}
+    empty.run("enable", "--all")
+    file.write_text(taken_lines.marked(file.read_text(), names, ()).replace("0 2", "0 3").rpartition(TAKEN_OVER)[0])
+    secret = empty.run("token", "add", "alice", "--user", "alice").split()[0]
+    before, lines = empty.jobs, take_over(Client(empty.admin.port, secret))
+    assert [(line["kind"], line["job"]) for line in lines] == [("left", {}), ("off", {}), ("left", {})]
+    assert (all("belongs to the admins" in line["remarks"][0] for line in lines), empty.jobs) == (True, before)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import asdict
 
+from meshcron.domain.crontab_link import DELETED, paused_by_crontab, with_link
+from meshcron.domain.model import Job, Link
 from meshcron.errors import NoLeader
 from tests.unit.api.api_client import HttpResponse
 from tests.unit.api.api_fake import FakeCluster
@@ -134,3 +137,12 @@ def test_a_typed_name_survives_errors_and_further_plans(admin: Browser, cluster:
 
 def test_a_machine_that_has_left_stays_selected(admin: Browser) -> None:
     assert values(admin.send("/ui/import", **PASTED | {"agent": "gone"}), "import")["agent"] == "gone"
+
+
+def test_a_job_that_its_crontab_has_paused_needs_attention_on_the_pages(admin, cluster):
+    job = with_link(Job(name="tidy", schedule="@daily", command="tidy"), Link(machine="agent1", user="anna"))
+    cluster.add_job(**asdict(paused_by_crontab(job, DELETED)))
+    for path in ("/ui", "/ui/jobs/tidy"):
+        html = page(admin, path)
+        assert ("no longer in the crontab of anna" in html, 'value="resume"' in html) == (True, True)
+        assert ("Nothing needs attention" in html, 'value="wait"' in html) == (False, False)
