@@ -358,7 +358,7 @@ def check_moved_parents_keep_their_order(agent: UpgradedAgent) -> None:
 
 @check_on(*releases_since(R_AF03D821))
 def check_saving_the_unedited_web_form_of_a_job_changes_no_field(agent: UpgradedAgent) -> None:
-    client, before = agent.client, agent.call("GET", "/v1/export")
+    client, before = agent.client, agent.call("GET", "/v1/export?all=true")
     assert [job["name"] for job in before] == [job["name"] for job in agent.release.responses["jobs"]]
     headers = {"Content-Type": "application/x-www-form-urlencoded", "Origin": f"http://127.0.0.1:{client.port}"}
     for job in before:
@@ -366,7 +366,7 @@ def check_saving_the_unedited_web_form_of_a_job_changes_no_field(agent: Upgraded
         form = {name: text.replace("\n", "\r\n") for name, text in fields(client("GET", path).body.decode()).items()}
         response = client("POST", path, headers=headers, raw=urlencode(form).encode())
         assert response.status == 303, (path, response.body)
-    assert agent.call("GET", "/v1/export") == before
+    assert agent.call("GET", "/v1/export?all=true") == before
 
 
 @check_on(R_CC49A8D4)

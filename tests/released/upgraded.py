@@ -188,7 +188,7 @@ def recorded_export(unpacked: Path) -> Any:
 def export_without_lines(agent: UpgradedAgent) -> Any:
     """The response to `/v1/export`. Exactly the imported jobs must have the mark of a crontab line, which is removed
     for the releases that exported none."""
-    jobs, imported = agent.call("GET", "/v1/export"), agent.call("GET", "/v1/export?source=crontab")
+    jobs, imported = agent.call("GET", "/v1/export?all=true"), agent.call("GET", "/v1/export?source=crontab")
     for job in [job for job in jobs if job in imported and agent.release.protocol < R_098D0A8A.protocol]:
         del job["metadata"][CRONTAB_LINE]
         if not job["metadata"]:

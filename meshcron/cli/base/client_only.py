@@ -18,6 +18,7 @@ REMEDIES = {
     "doctor": f'{_RUN_IT_THERE}, or try "meshcron status" here',
     "leave": 'Run it on the machine that leaves, or use "meshcron members rm NAME" here',
     "import crontab": "Run it on the machine of the crontab, or use --all-agents here",
+    "crontab": "Run it on the machine of the crontab",
     "import ofelia": "Run it on the machine of the containers",
     "--data-dir": f"Leave it out, and {HOW_TO_CONNECT}",
 }

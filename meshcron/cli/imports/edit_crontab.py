@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from typing import cast
 
@@ -10,7 +9,6 @@ import click
 from msgspec.structs import replace
 
 from meshcron.cli.base.client import Client
-from meshcron.cli.base.client_only import refusal
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.options import with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, warn
@@ -39,8 +37,6 @@ def crontab(
     FILE replaces the crontab; - is standard input, and /dev/null empties it. New lines become jobs, edited lines change
     theirs, and the jobs of deleted lines are disabled. The comment above a line names its job.
     """
-    if sys.platform != "linux":
-        raise refusal("crontab")
     if is_edit + is_list + bool(file) != 1:
         raise Failure("use one of -e, -l and FILE", USAGE)
     [saved] = on_this_machine(None, user, system=False, agent="", zone="")

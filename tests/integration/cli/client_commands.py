@@ -87,7 +87,7 @@ SESSION = (
 
 LINUX_COMMANDS = (
     *("install", "join", "uninstall", "service", "up", "config", "restore", "recover", "doctor", "leave"),
-    *("certificate", "key show", "import ofelia"),
+    *("certificate", "key show", "crontab", "import ofelia"),
 )
 """The commands that are refused with any arguments."""
 
@@ -97,7 +97,6 @@ REFUSED = {
     "--json doctor": "doctor",
     "ui --share": "ui --share",
     "ui --unshare": "ui --unshare",
-    "crontab -l": "crontab",
     "import crontab": "import crontab",
     "import crontab days.txt": "import crontab",
     "ls --data-dir data": "--data-dir",
