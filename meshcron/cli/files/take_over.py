@@ -137,29 +137,25 @@ def _comment_out(client: Client, plan: Plan) -> None:
         warn(f"cron does not read {crontab.place}. If it is a copy, remove the lines from the real crontab, too")
 
 
-def _switch(client: Client, crontab: Crontab, text: str, names: Iterable[str], *, disabled: bool) -> None:
+def _switch(client: Client, crontab: Crontab, text: str, names: Sequence[str], *, disabled: bool) -> None:
     """Enable or disable jobs, and then write the crontab. After an error, change the jobs back."""
-    changed: list[str] = []
     try:
-        for name in names:
-            if client.get(url_path("jobs", name))["disabled"] != disabled:
-                changed.append(name)
-                _set_disabled(client, name, disabled=disabled)
+        _set_disabled(client, names, disabled=disabled)
         if text != crontab.text:
             write_back(crontab, text)
     except BaseException:
         try:
-            for name in changed:
-                _set_disabled(client, name, disabled=not disabled)
+            _set_disabled(client, names, disabled=not disabled)
         except Failure:
-            warn(f"{', '.join(changed)} may not match {crontab.place}. Repeat the command")
+            warn(f"the jobs of {crontab.place} may not match its lines. Repeat the command")
         raise
 
 
-def _set_disabled(client: Client, name: str, *, disabled: bool) -> None:
-    response = client.call("PATCH", url_path("jobs", name), body={"disabled": disabled})
-    for warning in response.value.get("warnings", ()):  # a machine that is cut off has not got the change yet
-        warn(f"{name}: {warning}")
+def _set_disabled(client: Client, names: Sequence[str], *, disabled: bool) -> None:
+    if names:
+        response = client.call("POST", url_path("toggle"), body={"jobs": names, "disabled": disabled})
+        for warning in response.value.get("warnings", ()):  # a machine that is cut off has not got the change yet
+            warn(warning)
 
 
 def restored(crontab: Crontab) -> str:
@@ -219,9 +215,8 @@ def give_back_lines(client: Client, screen: Screen, plans: Sequence[Plan], *, dr
     restore_without_agent(unplanned, screen)
     for crontab, lines in returning:
         wait_for_cron(crontab)
-        _switch(
-            client, crontab, restored(crontab), [line["job"]["name"] for line in lines if line["job"]], disabled=True
-        )
+        enabled = [line["job"]["name"] for line in lines if line["job"] and not line["job"]["disabled"]]
+        _switch(client, crontab, restored(crontab), enabled, disabled=True)
     copies = [crontab.place for crontab, _ in returning if not is_read_by_cron(crontab)]
     for place in copies:
         warn(f"cron does not read {place}. If it is a copy, restore the lines in the real crontab, too")

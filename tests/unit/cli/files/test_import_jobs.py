@@ -17,7 +17,7 @@ from meshcron.formats.api_constants import OVER
 from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.cli.conftest import Reply
 
-PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
+PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}", "disabled": False}} for number in (1, 2)]
 
 
 def saved(file: Path, data: bytes = b"@daily a\n@daily b\n") -> Crontab:
@@ -25,39 +25,39 @@ def saved(file: Path, data: bytes = b"@daily a\n@daily b\n") -> Crontab:
     return on_this_machine(str(file), "root", system=False, agent="one", zone="UTC")[0]
 
 
-def agent_that_patches(*outcomes):
+def agent_that_toggles(*outcomes):
     """A client whose agent plans PLAN, and has these outcomes for the changes of its disabled jobs."""
     planned = Mock(value={"lines": PLAN, "header": ["Note"]})
-    return Mock(get=Mock(return_value={"disabled": True}), call=Mock(side_effect=[planned, *outcomes]))
+    return Mock(call=Mock(side_effect=[planned, *outcomes]))
 
 
-def patches(client):
-    return [(call.args[1], call.kwargs["body"]["disabled"]) for call in client.call.mock_calls[1:]]
+def toggles(client):
+    return [(call.kwargs["body"]["jobs"], call.kwargs["body"]["disabled"]) for call in client.call.mock_calls[1:]]
 
 
 DONE = Mock(value={})
-UNDONE = [("/v1/jobs/job1", False), ("/v1/jobs/job2", False), ("/v1/jobs/job1", True), ("/v1/jobs/job2", True)]
+UNDONE = [(["job1", "job2"], False), (["job1", "job2"], True)]
 
 
 def test_a_failed_takeover_leaves_all_lines_to_cron(tmp_path):
-    client = agent_that_patches(DONE, Failure("gone", NO_AGENT), DONE, DONE)
+    client = agent_that_toggles(Failure("gone", NO_AGENT), DONE)
     with pytest.raises(Failure, match="gone"):
         take_over_lines(client, [saved(tmp_path / "tab")])
-    assert ((tmp_path / "tab").read_text(), patches(client)) == ("@daily a\n@daily b\n", UNDONE)
+    assert ((tmp_path / "tab").read_text(), toggles(client)) == ("@daily a\n@daily b\n", UNDONE)
 
 
 def test_a_takeover_says_if_the_machine_has_not_received_a_job(tmp_path, capsys):
     """Its line is commented out, so nothing runs the command until then."""
-    client = agent_that_patches(DONE, Mock(value={"warnings": ["one is offline, and has not received job2 yet"]}), DONE)
+    client = agent_that_toggles(Mock(value={"warnings": ["one is offline, and has not received job2 yet"]}), DONE)
     take_over_lines(client, [saved(tmp_path / "tab")])
-    assert "warning: job2: one is offline, and has not received job2 yet\n" in capsys.readouterr().err
+    assert "warning: one is offline, and has not received job2 yet\n" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("second", "waited"), [(55.9, []), (56.5, [6.5]), (0, [3]), (2.5, [0.5]), (3.5, []), (30, [])])
 @pytest.mark.parametrize("is_given_back", [False, True])
 def test_no_line_changes_hands_while_cron_starts_a_minute(tmp_path, monkeypatch, second, waited, is_given_back):
     """A take-over at second 1 lost that minute's run, and a give-back doubled it."""
-    file, client, sleeps = tmp_path / "tab", agent_that_patches(DONE, DONE), []
+    file, client, sleeps = tmp_path / "tab", agent_that_toggles(DONE, DONE), []
     crontab = saved(file, f"{TAKEN_OVER * is_given_back}@daily a\n{TAKEN_OVER * is_given_back}@daily b\n".encode())
 
     def sleep(seconds):
@@ -77,11 +77,11 @@ def test_no_line_changes_hands_while_cron_starts_a_minute(tmp_path, monkeypatch,
 
 
 def test_a_crontab_edited_during_the_confirmation_is_not_taken_over(tmp_path):
-    client, old = agent_that_patches(*[DONE] * 4), saved(tmp_path / "tab")
+    client, old = agent_that_toggles(*[DONE] * 4), saved(tmp_path / "tab")
     (tmp_path / "tab").write_text("@daily c\n")
     with pytest.raises(Failure, match="modified in the meantime"):
         take_over_lines(client, [old])
-    assert ((tmp_path / "tab").read_text(), patches(client)) == ("@daily c\n", UNDONE)
+    assert ((tmp_path / "tab").read_text(), toggles(client)) == ("@daily c\n", UNDONE)
 
 
 @pytest.mark.parametrize(("encoding", "line"), [("latin-1", 2), ("utf-16-le", 1)])
