@@ -7,6 +7,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr
 from io import StringIO
+from itertools import batched
 from typing import Any, cast
 
 from msgspec import Struct
@@ -26,6 +27,7 @@ from meshcron.cli.files.crontabs import (
     write_back,
 )
 from meshcron.cli.files.importing import ask
+from meshcron.cli.jobs.jobs import SWITCHED_AT_ONCE
 from meshcron.crontab_files import is_user
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import read
@@ -152,8 +154,8 @@ def _switch(client: Client, crontab: Crontab, text: str, names: Sequence[str], *
 
 
 def _set_disabled(client: Client, names: Sequence[str], *, disabled: bool) -> None:
-    if names:
-        response = client.call("POST", url_path("toggle"), body={"jobs": names, "disabled": disabled})
+    for batch in batched(names, SWITCHED_AT_ONCE, strict=False):
+        response = client.call("POST", url_path("toggle"), body={"jobs": list(batch), "disabled": disabled})
         for warning in response.value.get("warnings", ()):  # a machine that is cut off has not got the change yet
             warn(warning)
 

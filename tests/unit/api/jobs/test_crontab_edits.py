@@ -15,6 +15,7 @@ from meshcron.domain.crontab_link import DELETED, RETURNED, link_of
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.processes.host import crontabs as reader
 from meshcron.service.actions import crontab_edits
+from meshcron.service.schema.fields import ITEMS_MAX
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import TAKEN_OVER, ignored_because, read
 from tests.unit.api.api_client import Client
@@ -411,3 +412,9 @@ def test_a_user_who_got_her_token_late_adds_no_second_job_for_a_line_of_the_admi
     before, lines = empty.jobs, take_over(Client(empty.admin.port, secret))
     assert [(line["kind"], line["job"]) for line in lines] == [("left", {}), ("off", {}), ("left", {})]
     assert (all("belongs to the admins" in line["remarks"][0] for line in lines), empty.jobs) == (True, before)
+
+
+@pytest.mark.expensive
+def test_more_jobs_than_fit_into_one_request_change_hands(empty):
+    empty.take_over("".join(f"0 3 1 1 * work{number}\n" for number in range(ITEMS_MAX + 1)))
+    assert Counter(job.disabled for job in empty.jobs.values()) == {False: ITEMS_MAX + 1}
