@@ -75,6 +75,7 @@ def test_the_commands_for_linux_work_with_lazy_imports(agent: RealAgent, tmp_pat
         ("doctor", 0, "clock"),
         ("key show", 0, "fingerprint"),
         ("certificate", 3, "no certificate"),
+        ("crontab -l -e", 2, "use one of"),  # any other use would need cron
         ("import crontab crontab --dry-run", 0, "collect"),
         ("import ofelia --tz Nowhere", 2, "Nowhere"),
         ("ui --unshare", 0, "not shared"),
