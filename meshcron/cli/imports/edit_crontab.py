@@ -18,6 +18,7 @@ from meshcron.cli.files.take_over import machine_name, plans_of, take_over_lines
 from meshcron.text.cron import taken_lines
 from meshcron.text.cron.crontab import BYTE_ORDER_MARK, read
 from meshcron.text.cron.crontab_schedules import Dialect
+from meshcron.text.secret_variables import hidden
 
 OUTCOMES = {"job": "Added", "same": "Enabled", "changed": "Changed", "gone": "Disabled"}
 
@@ -111,7 +112,7 @@ def _take_over(client: Client, screen: Screen, installed: Crontab) -> None:
             words = line["words"] and f": {line['words']}"
             screen.line(f'{OUTCOMES[line["kind"]]} job "{line["job"]["name"]}"{words}.')
         if line["kind"] in {"job", "left", "error"}:
-            subject = line["job"].get("name") or ((entry := entries.get(line["line"])) and entry.text[:40])
+            subject = line["job"].get("name") or ((entry := entries.get(line["line"])) and hidden(entry.text)[:40])
             for remark in line["remarks"]:
                 warn(f"{subject}: {remark}" if subject else remark)
     if plan.count("error"):

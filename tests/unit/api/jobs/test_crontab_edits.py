@@ -266,6 +266,11 @@ def test_the_crontab_command_shows_plain_lines_and_takes_over_their_edits(stage,
     assert not stage.admin("GET", f"/v1/jobs/{REPORT}").json["health"]["needs_attention"]
 
 
+def test_the_warning_about_a_line_without_a_job_hides_its_password(stage):
+    printed = stage.run("crontab", "-u", "root", "-", typed=f"{TEXT}0 5-3 * * * PGPASSWORD=hunter2 dump\n")
+    assert ("0 5-3 * * * PGPASSWORD=" in printed, "hunter2" in printed) == (True, False)
+
+
 def test_a_mistake_reopens_the_editor_or_leaves_the_text_in_a_file(stage, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     before, given = stage.text, with_editor(monkeypatch, ("0 3", "0 33"), ("0 3", "0 33"), ("33", "5"))
