@@ -220,7 +220,7 @@ def _take_over(client: Client, screen: Screen, plans: list[Plan], new_users: Seq
         if count := sum(plan.count(*kinds) for plan in plans):
             screen.note(f"{count} {words}")
     if count := sum(map(_count_unnamed, plans)):
-        screen.note(f"{count} got the name of their job, which now follows the crontab")
+        screen.note(f"{count} got the name of their job")
     return plans
 
 
