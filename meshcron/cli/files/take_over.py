@@ -30,7 +30,6 @@ from meshcron.cli.files.importing import ask
 from meshcron.cli.jobs.jobs import SWITCHED_AT_ONCE
 from meshcron.crontab_files import is_user
 from meshcron.text.cron import taken_lines
-from meshcron.text.cron.crontab import read
 from meshcron.text.cron.crontab_schedules import Dialect
 
 TAKEN = frozenset({"job", "same", "changed", "off", "differs"})
@@ -102,12 +101,7 @@ def count_new_lines(client: Client) -> int:
 
 def owners_of(found: Iterable[Crontab]) -> set[str]:
     """The users of this machine whose lines these crontabs have."""
-    lines = (
-        (crontab, line)
-        for crontab in found
-        for line in read(crontab.text, system=not crontab.user, dialect=cast(Dialect, crontab.cron))
-    )
-    return set(filter(is_user, {crontab.user or line.user for crontab, line in lines}))
+    return set(filter(is_user, {crontab.user or line.user for crontab in found for line in crontab.lines()}))
 
 
 def take_over_lines(client: Client, found: Sequence[Crontab]) -> list[Plan]:

@@ -1,4 +1,4 @@
-"""Whose crontab the import reads."""
+"""The import reads the crontab of the selected user."""
 
 import os
 import pwd
