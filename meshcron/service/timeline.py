@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
-from meshcron.domain.model import Execution, Status, Usage, is_backfill_run
+from meshcron.domain.model import Execution, Status, Usage
 from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
+from meshcron.domain.run_marks import is_backfill_run, is_custom_run
 from meshcron.domain.run_variables import as_of_us
 
 PAST_US = 18 * HOUR_US
@@ -123,6 +124,10 @@ class RunSummary(Struct, frozen=True, kw_only=True, gc=False):
     @property
     def is_backfill(self) -> bool:
         return is_backfill_run(self.run_id)
+
+    @property
+    def is_custom(self) -> bool:
+        return is_custom_run(self.run_id)
 
     @property
     def rerun_us(self) -> int:

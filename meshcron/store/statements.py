@@ -16,8 +16,9 @@ from pathlib import Path
 
 from msgspec.structs import astuple
 
-from meshcron.domain.model import BACKFILL, OPEN_STATUSES
+from meshcron.domain.model import OPEN_STATUSES
 from meshcron.domain.results import FAILURES
+from meshcron.domain.run_marks import MARKED_GLOB
 from meshcron.formats.rows import DropHistory
 from meshcron.store.batch import Batch
 from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
@@ -141,7 +142,7 @@ def _drop_history_sql(rows: int) -> str:
                 VALUES {_values(_DROP_COLUMNS, rows)}
             ), failed AS (
                 SELECT job, run_id, count(*) AS failures, max(idx) AS idx, keep_failed_runs {of_jobs}
-                WHERE keep_failed_runs AND status IN ({_FAILED}) AND run_id NOT GLOB '*{BACKFILL}'
+                WHERE keep_failed_runs AND status IN ({_FAILED}) AND run_id NOT GLOB '{MARKED_GLOB}'
                 GROUP BY job, run_id HAVING max({_ENDED}) >= before_wall_us
             ), ranked AS (
                 SELECT job, run_id,
@@ -155,7 +156,7 @@ def _drop_history_sql(rows: int) -> str:
                 SELECT job || ' ' || run_id FROM ranked WHERE is_kept
                 UNION ALL SELECT job || ' ' || coalesce((
                     SELECT run_id FROM executions INDEXED BY executions_by_job
-                    WHERE uid = drops.job AND status NOT IN ({_OPEN}) AND run_id NOT GLOB '*{BACKFILL}'
+                    WHERE uid = drops.job AND status NOT IN ({_OPEN}) AND run_id NOT GLOB '{MARKED_GLOB}'
                     ORDER BY idx DESC, id DESC LIMIT 1
                 ), '') FROM drops WHERE keep_last_run
             )

@@ -14,8 +14,9 @@ import pytest
 from meshcron.core.catalog.state.notice_queues import WAITING, QueuedNotice
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.domain.health import Health, Problem
-from meshcron.domain.model import Spec, Status, is_backfill_run
+from meshcron.domain.model import Spec, Status
 from meshcron.domain.notices import Notice
+from meshcron.domain.run_marks import is_backfill_run
 from meshcron.domain.run_variables import PARENT_NODES, given, time_of
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.pending_rows import row_of, value_of

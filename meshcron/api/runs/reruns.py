@@ -12,7 +12,7 @@ from meshcron.api.runs import runs
 from meshcron.api.runs.manual_runs import agents_of, refuse_unknown_keys
 from meshcron.api.runs.waiting import WaitingHandler
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.model import is_backfill_run
+from meshcron.domain.run_marks import is_backfill_run
 from meshcron.domain.run_variables import Run, as_of_us
 from meshcron.service.actions import reruns
 from meshcron.service.caller import Caller

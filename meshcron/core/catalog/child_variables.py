@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.domain.model import Job, Status
-from meshcron.domain.run_variables import PARENT, PARENT_NODES, inherited
+from meshcron.domain.run_variables import PARENT, PARENT_NODES, PARENT_RUN, inherited
 from meshcron.formats.pending import Progress
 
 
@@ -38,5 +38,5 @@ def parent_variables(parent: Job, status: Status, exit_code: str, run_id: str) -
         PARENT: parent.name,
         "MESHCRON_PARENT_STATUS": status.value,
         "MESHCRON_PARENT_EXIT_CODE": exit_code,
-        "MESHCRON_PARENT_RUN": run_id,
+        PARENT_RUN: run_id,
     }

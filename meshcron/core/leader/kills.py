@@ -41,7 +41,7 @@ def job_kill_entries(state: State, job: JobState, call: str) -> list[StopEntry]:
     If one entry is too small, whatever waits comes first, because it would start in place of a killed process.
     """
     _check_no_ping(state, job.open_ids)
-    run_ids = sorted({run.run_id for run in state.unfinished(job)})
+    run_ids = sorted({run.run_id for run in state.unfinished(job, with_custom=True)})
     if not run_ids:
         raise UnknownExecution(job.job.name)
     execution_ids = sorted(job.open_ids, key=lambda id_: (state.open[id_].status is Status.RUNNING, id_))

@@ -173,7 +173,7 @@ class JobStateJson(TypedDict):
     warnings: NotRequired[Annotated[Sequence[str], about("Likely mistakes in the request, which still succeeded.")]]
     hints: NotRequired[Annotated[Sequence[str], about("Advice that may also apply to a correct job. On request.")]]
     as_of: NotRequired[Annotated[Time, about("After rerun and run-as-of: the MESHCRON_SCHEDULED_AT of the new run.")]]
-    backfill: NotRequired[Annotated[bool, about("After rerun and run-as-of: whether the new run is a backfill.")]]
+    backfill: NotRequired[Annotated[bool, about("After rerun and run-as-of: whether the run is a backfill or custom.")]]
     words: NotRequired[Annotated[str, about("With ?recent: the schedule in words.")]]
     usual_ms: NotRequired[Annotated[int, about("With ?recent: the median duration of successful runs.")]]
     recent: NotRequired[Sequence[RecentRunJson]]

@@ -10,6 +10,7 @@ from types import MappingProxyType
 
 from meshcron.domain.health import UNREPORTED
 from meshcron.domain.results import FAILURES, warning_words
+from meshcron.domain.run_marks import kind_of_run
 from meshcron.domain.standalone import LocalJob
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import awaited_machines
@@ -105,10 +106,9 @@ def run_status(run: RunSummary, offline: Mapping[str, MemberView]) -> Markup:
 
 
 def as_of(run: RunSummary, times: Times) -> Markup:
-    """For a list of runs: the time for which a run was requested, if any."""
-    if not run.as_of_us:
-        return Markup()
-    return tag("small", f"{'backfill ' if run.is_backfill else ''}{times.as_of(run.as_of_us)}", class_="as-of")
+    """For a list of runs: whether a run is a backfill or custom, and the time for which it was requested."""
+    words = f"{kind_of_run(run.run_id)} {times.as_of(run.as_of_us) if run.as_of_us else ''}".strip()
+    return tag("small", words, class_="as-of") if words else Markup()
 
 
 def late_start(run: RunSummary, times: Times) -> Markup:

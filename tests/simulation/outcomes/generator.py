@@ -48,6 +48,8 @@ def single_story(seed: int) -> Story:
     shape = rng.choice(SHAPES)
     jobs = {name: _options(rng, name, parents, is_pair="b" in shape) for name, parents in shape.items()}
     steps = [step for _ in range(rng.randint(3, 9)) for step in _steps(rng, jobs)]
+    dry_runs = range(rng.choice((0, 0, 1, 2)))
+    steps += (Step(rng.randrange(PERIODS * PERIOD), "dry_run", (rng.choice(list(jobs)),)) for _ in dry_runs)
     return Story(jobs, tuple(sorted(steps, key=lambda one: one.at)))
 
 

@@ -26,6 +26,9 @@ MISTAKES = {
     "a skip behind a repeat is silent": Mistake(
         "leader/placement/overlap.py", "DELAYED_BY_PAST if is_missed else reason", "reason"
     ),
+    "a dry run counts as the real one": Mistake(
+        "leader/proposals.py", "self._state.has_new_rules and has_other_variables(state.job, command.env)", "False"
+    ),
     "forbid skips behind a silent machine": Mistake("leader/placement/overlap.py", '"forbid" and is_known', '"forbid"'),
     "the pause of one machine skips all": Mistake("leader/scheduling/scheduler.py", "not all(held)", "not any(held)"),
     "a run is skipped instead of queued": Mistake(

@@ -26,7 +26,7 @@ def check_not_open(
             return node_id in node_ids
         return not intents.is_unmatched(job.job, node_id) and (job.job.wake or node_id not in intents.failed)
 
-    for run in state.unfinished(job):
+    for run in state.unfinished(job, with_custom=True):
         is_same = logical_us(run) == time_us and given(run.env) == given(env)
         if is_same and any(map(would_use, run.node_id.split() or [""])):
             why = f"a run of {job.job.name!r} for this time is still running or waiting"

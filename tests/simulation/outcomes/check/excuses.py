@@ -106,7 +106,7 @@ def _is_forbidden(work: Work, task: Task) -> bool:
     """Another live run is open. One that has ended unseen, or only waits behind a repeat, does not count."""
     if task.runs or not task.is_live or _option(work, task, "concurrency") != "forbid":
         return False
-    repeats = [work.active(one) for one in work.runs_of(task.job) if one.origin == "repeat"]
+    repeats = [work.active(one) for one in work.runs_of(task.job) if one.origin in ("repeat", "dry_run")]
     arrival = _arrival(work, task)
     for rival in _rivals(work, task):
         if rival.runs and not work.expects_retry(rival.runs[-1]) and rival.runs[-1].ended + SLACK < task.due.start:
@@ -159,7 +159,7 @@ def _is_enabled_too_late(work: Work, task: Task) -> bool:
     warnings = (text for one in work.timeline.edits(task.job) if one.at in ends for text in one.warnings)
     has_run = any(
         (one.request or one.has_succeeded) and task.time <= work.active(one).end and one.began <= end
-        for one in work.runs_of(task.job)
+        for one in work.real_runs_of(task.job)
         for end in ends
     )
     return _has_work_left(work, task) and (has_run or any("will not run" in text for text in warnings))
@@ -176,7 +176,7 @@ def _is_deleted(work: Work, task: Task) -> bool:
         return False
     if task.kind == "one-shot":
         return _is_deleted_by_manual_run(work, task)
-    ends = [Span(one.ended, work.active(one).end) for one in work.runs_of(task.job) if one.has_succeeded]
+    ends = [Span(one.ended, work.active(one).end) for one in work.real_runs_of(task.job) if one.has_succeeded]
     return any(one.start <= work.open(task).end + SLACK and one.end >= task.due.start for one in ends)
 
 
@@ -190,7 +190,7 @@ def _is_deleted_by_manual_run(work: Work, task: Task) -> bool:
     )
     return any(
         one.has_succeeded and one.request and one.request.at >= since and work.active(one).end >= stored - SLACK
-        for one in work.runs_of(task.job)
+        for one in work.real_runs_of(task.job)
     )
 
 

@@ -88,6 +88,7 @@ class Joins:
         until = min(self._timeline.noticed(now) + SLACK, self._rounds.begin_of(result.time) + PERIOD - 1)
         options = self._timeline.options(result.job)
         asked = [request for request in self._timeline.requests if request.job == result.job and request.run]
+        asked = [request for request in asked if request.action != "dry_run"]
         asked = [request for request in asked if request is not result.request and request.at <= now + SLACK]
         times = [*scheduled_times(options), *(int(request.time or request.at) for request in asked)]
         has_failed_repeat = any(not run.has_succeeded and run.began <= now for run in self._newer(result))

@@ -44,7 +44,7 @@ class Reports:
     def _news(self, alert: Notification) -> int:
         """Return how many runs an alert reports. Its count includes those of earlier alerts since the last success."""
         success = max(
-            (one.ended for one in self._work.runs_of(alert.job) if one.has_succeeded and one.ended < alert.at),
+            (one.ended for one in self._work.real_runs_of(alert.job) if one.has_succeeded and one.ended < alert.at),
             default=-1e9,
         )
         earlier = [

@@ -63,7 +63,7 @@ class _Check:
             self._problems.append(_Problem(task, alert.at))
         elif not any(
             one.time == task.time and one.has_succeeded and self._work.active(one).end >= task.due.start - SLACK
-            for one in self._work.runs_of(task.job)
+            for one in self._work.real_runs_of(task.job)
         ):
             self._violate("never", task)
 
@@ -78,7 +78,7 @@ class _Check:
         """A repeat that is requested after a success is deliberate. One that is accepted earlier doubles the work."""
         if not (run.request and run.origin == "repeat" and run.has_succeeded):
             return
-        for other in self._work.runs_of(run.job):
+        for other in self._work.real_runs_of(run.job):
             if other is not run and other.time == run.time and other.has_succeeded and other.origin != "run":
                 asked = other.request.at if other.request else other.parent.ended if other.parent else other.time
                 if asked <= run.request.at < other.ended:
@@ -120,7 +120,7 @@ class _Check:
 
     @staticmethod
     def _is_time_of(run: Run, task: Task) -> bool:
-        if run.request and run.origin == "run":  # the request takes a moment
+        if run.request and run.origin != "repeat":  # the request takes a moment
             return 0 <= run.time - task.time <= 1
         return run.time == task.time and run.began >= task.time - 1
 
@@ -139,7 +139,7 @@ class _Check:
 
     def _check_status(self, status: Status) -> None:
         """A job needs attention until a run for the time of its problem, or for a later time, has ended."""
-        ended = [one for one in self._work.runs_of(status.job) if one.ended <= status.at]
+        ended = [one for one in self._work.real_runs_of(status.job) if one.ended <= status.at]
         for task, since in () if status.needs_attention else self._problems:
             if task.job != status.job or not task.is_live or since > status.at:
                 continue
@@ -157,13 +157,17 @@ class _Check:
         return jitter > 0 and run.origin == "schedule" and task.time <= run.began <= run.time + jitter + SLACK
 
     def _check_quiet(self, job: str) -> None:
-        """A job whose tasks have all succeeded on time causes no alert, and never needs attention."""
-        if all(
-            one.runs and one.runs[0].has_succeeded and one.runs[0].began <= one.due.end + SLACK
-            for one in self._work.tasks_of(job)
-        ) and all(one.result == "success" for run in self._work.runs_of(job) for one in run.processes):
-            record = self._work.record
-            for alert in (one for one in record.notifications if one.job == job):
-                self.verdict.violate("false alert", job, alert.at)
+        """A job whose tasks have all succeeded on time never needs attention. Only a custom run can cause an alert."""
+        troubled = [
+            task.origin
+            for task in self._work.tasks_of(job)
+            if not (task.runs and task.runs[0].has_succeeded and task.runs[0].began <= task.due.end + SLACK)
+        ]
+        runs = self._work.runs_of(job)
+        troubled += [run.origin for run in runs if any(process.result != "success" for process in run.processes)]
+        record = self._work.record
+        for alert in (one for one in record.notifications if one.job == job and not troubled):
+            self.verdict.violate("false alert", job, alert.at)
+        if set(troubled) <= {"dry_run"}:
             for status in (one for one in record.statuses if one.job == job and one.needs_attention):
                 self.verdict.violate("red", job, status.at)

@@ -23,8 +23,13 @@ class Run:
 
     @property
     def origin(self) -> str:
-        """What has started the first run of its chain: `schedule`, or the action `run` or `repeat`."""
+        """What has started the first run of its chain: `schedule`, or the action `run`, `dry_run` or `repeat`."""
         return self.request.action if self.request else self.parent.origin if self.parent else "schedule"
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether its chain began with other variables, so that it stands for no other run."""
+        return self.origin == "dry_run"
 
     @property
     def began(self) -> float:

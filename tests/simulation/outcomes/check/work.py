@@ -32,8 +32,8 @@ class Task:
 
     @property
     def is_live(self) -> bool:
-        """Whether it is for the present, unlike a repeat and its descendants."""
-        return self.origin != "repeat"
+        """Whether it is for the present, unlike a repeat, a custom run and their descendants."""
+        return self.origin in ("schedule", "run")
 
 
 class Work:
@@ -48,6 +48,10 @@ class Work:
     def runs_of(self, job: str) -> list[Run]:
         return [one for one in self.runs if one.job == job]
 
+    def real_runs_of(self, job: str) -> list[Run]:
+        """Return the runs that can do the work of a job, resolve its problems, or delete it."""
+        return [run for run in self.runs_of(job) if not run.is_custom]
+
     def tasks_of(self, job: str) -> list[Task]:
         return [one for one in self.tasks if one.job == job]
 
@@ -55,7 +59,7 @@ class Work:
         return parents_of(self.timeline.options(job))
 
     def joins(self, job: str) -> Joins:
-        return Joins(job, self.timeline, self.runs, self._assumption)
+        return Joins(job, self.timeline, [run for run in self.runs if not run.is_custom], self._assumption)
 
     def limits_overlap(self, job: str) -> bool:
         return self.timeline.options(job).get("concurrency", "allow") != "allow"
@@ -128,7 +132,7 @@ class Work:
     def _created_again(self, job: str, period: Span) -> float:
         """Return when an ephemeral job was last stored again in a period, after a manual run had deleted it."""
         stores = [one.at for one in self.timeline.edits(job) if one.at < period.end]
-        successes = [one.ended for one in self.runs_of(job) if one.request and one.has_succeeded]
+        successes = [one.ended for one in self.real_runs_of(job) if one.request and one.has_succeeded]
         deletions = successes if self.timeline.options(job).get("ephemeral") else []
         return max(
             (min((at for at in stores if at > ended), default=period.start) for ended in deletions),

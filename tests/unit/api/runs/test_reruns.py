@@ -58,7 +58,7 @@ def started(cluster):
 def test_an_operator_repeats_the_time_the_variables_and_the_chosen_machines(port, cluster, record, env, on):
     cluster.add_job("a", parameters=("DAY",), on_parent=True)
     job = Client(port, SECRETS["operator"])("POST", recorded(cluster, **record) + "?wait=20").json
-    assert (job["as_of"], job["backfill"], job.get("warnings")) == (TIME, False, None)
+    assert (job["as_of"], job["backfill"], job.get("warnings")) == (TIME, "DAY" in env, None)
     assert started(cluster) == [(env | TIMED, on)]
 
 

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.model import AWAITS_AGENT, BACKFILL, Status
+from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.reasons import NOT_NEEDED
+from meshcron.domain.run_marks import BACKFILL
 from meshcron.errors import NoLeader
 from meshcron.service.forwarder import ForwardedResponse
 from tests.unit.api.api_client import Client

@@ -12,6 +12,7 @@ from meshcron.cli.base import client
 from meshcron.cli.runs import period
 from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
 
+RUNS = ["r0-backfill", "r1-backfill", "r2"]
 DAYS = [f"2026-01-0{day}T03:00:00Z" for day in (1, 2, 3)]
 START, TIMES = "/v1/jobs/export/run-as-of", "/v1/jobs/export/times"
 SINCE = ("run", "export", "--since", "2026-01-01", "--utc")
@@ -45,8 +46,8 @@ def three_days(agent, monkeypatch):
     agent.will_respond("POST", START)
     for number, at in enumerate(DAYS):
         job = make_job("export", as_of=at, backfill=at != DAYS[-1], warnings=["careful"])
-        agent.scripted["POST", START].append(Reply(200, job, {"X-Meshcron-Run": f"r{number}"}))
-        agent.will_respond("GET", f"/v1/runs/r{number}/chain", chain({"status": "running"}, over=False), chain({}))
+        agent.scripted["POST", START].append(Reply(200, job, {"X-Meshcron-Run": RUNS[number]}))
+        agent.will_respond("GET", f"/v1/runs/{RUNS[number]}/chain", chain({"status": "running"}, over=False), chain({}))
 
 
 def test_each_time_starts_when_the_chain_of_the_previous_one_is_over(cli, agent):
@@ -81,9 +82,9 @@ def test_a_terminal_is_asked(cli, agent, monkeypatch, answer, code, count):
     ],
 )
 def test_a_childs_problem_stops_the_period_and_the_resume_command_keeps_the_options(cli, agent, child, code):
-    agent.will_respond("GET", "/v1/runs/r1/chain", chain(child))
+    agent.will_respond("GET", "/v1/runs/r1-backfill/chain", chain(child))
     result = cli("--url", agent.url, *SINCE, "--yes", "--json", "--env", "A=it's  so", "--on", "one")
-    assert (result.exit_code, [one.get("run_id") for one in json.loads(result.stdout)]) == (code, ["r0", "r1", None])
+    assert (result.exit_code, [one.get("run_id") for one in json.loads(result.stdout)]) == (code, [*RUNS[:2], None])
     assert starts(agent)[-1].body == {"time": DAYS[1], "env": {"A": "it's  so"}, "agents": ["one"]}
     assert shlex.split(result.stderr.splitlines()[-2].removeprefix("To resume: ")) == [
         *("meshcron", "run", "export", "--since", DAYS[1], "--until", DAYS[2]),
@@ -100,7 +101,7 @@ def test_a_childs_problem_stops_the_period_and_the_resume_command_keeps_the_opti
     ],
 )
 def test_a_successful_retry_or_an_expected_skip_does_not_stop_the_period(cli, agent, attempts):
-    agent.will_respond("GET", "/v1/runs/r1/chain", chain(*attempts))
+    agent.will_respond("GET", "/v1/runs/r1-backfill/chain", chain(*attempts))
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (0, 3)
 
 
@@ -117,14 +118,14 @@ def test_a_successful_retry_or_an_expected_skip_does_not_stop_the_period(cli, ag
 def test_a_run_that_leaves_the_chain_stops_the_period_if_it_could_hide_a_failure(cli, agent, job, status, code):
     later = Reply(200, job) if job else refused(404, "unknown_job", "deleted")
     agent.will_respond("GET", "/v1/jobs/upload", Reply(200, make_job("upload")), later)
-    agent.will_respond("GET", "/v1/runs/r1/chain", chain({"status": status}, over=False), chain())
+    agent.will_respond("GET", "/v1/runs/r1-backfill/chain", chain({"status": status}, over=False), chain())
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (code, 2 if code else 3)
 
 
 @pytest.mark.parametrize(("name", "later"), [("upload", chain()), ("export", refused(404, "unknown_execution", "no"))])
 def test_the_resume_command_repeats_a_time_whose_run_was_pruned(cli, agent, monkeypatch, name, later):
     monkeypatch.setattr(period, "LEADER_WAIT_SECONDS", 0)
-    agent.will_respond("GET", "/v1/runs/r1/chain", chain({"status": "failed"}, over=False), later)
+    agent.will_respond("GET", "/v1/runs/r1-backfill/chain", chain({"status": "failed"}, over=False), later)
     result = cli(*SINCE, "--yes")
     assert result.exit_code == 3
     assert f'the run of "{name}" was pruned' in result.stderr
@@ -133,19 +134,21 @@ def test_the_resume_command_repeats_a_time_whose_run_was_pruned(cli, agent, monk
 
 def test_a_pruned_expected_skip_does_not_stop_the_period(cli, agent):
     skipped = {"status": "skipped", "reason": "parent not needed: export"}
-    agent.will_respond("GET", "/v1/runs/r1/chain", chain(skipped, over=False), chain())
+    agent.will_respond("GET", "/v1/runs/r1-backfill/chain", chain(skipped, over=False), chain())
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (0, 3)
 
 
 def test_a_start_without_a_response_is_repeated_with_its_key_and_a_follower_may_lag(cli, agent):
     agent.scripted["POST", START].insert(1, Reply(502, b"Bad Gateway"))
-    agent.scripted["GET", "/v1/runs/r1/chain"].insert(0, refused(404, "unknown_execution", "not yet"))
+    agent.scripted["GET", "/v1/runs/r1-backfill/chain"].insert(0, refused(404, "unknown_execution", "not yet"))
     assert cli(*SINCE, "--yes").exit_code == 0
     keys = [one.headers["Idempotency-Key"] for one in starts(agent)]
     assert [keys.index(key) for key in keys] == [0, 1, 1, 3]
 
 
-@pytest.mark.parametrize(("path", "words", "day"), [("/v1/runs/r0/chain", "continues", 1), (START, "may have", 0)])
+@pytest.mark.parametrize(
+    ("path", "words", "day"), [("/v1/runs/r0-backfill/chain", "continues", 1), (START, "may have", 0)]
+)
 def test_after_ctrl_c_the_resume_command_leaves_out_a_time_that_has_started(cli, monkeypatch, path, words, day):
     call = client.Client.call
 
@@ -200,7 +203,8 @@ def test_options_that_are_invalid_or_would_be_ignored_are_refused(cli, agent, op
 def test_as_of_is_in_the_terminals_zone_and_prints_what_the_job_gets(cli, agent, here, typed, sent):
     result = cli("run", "export", "--as-of", *typed.split())
     assert [one.body for one in starts(agent)] == [{"time": sent}]
-    assert f"MESHCRON_SCHEDULED_AT={DAYS[0]}. It is a backfill" in result.stderr
+    assert f"MESHCRON_SCHEDULED_AT={DAYS[0]}." in result.stderr
+    assert "This is a backfill" in result.stderr
 
 
 @pytest.mark.parametrize("given", ["7-m1", "1767236400000000001-one"])
@@ -216,6 +220,8 @@ def test_again_takes_the_id_of_a_run_or_an_execution_of_that_job_only(cli, agent
 def test_history_shows_the_time_of_a_backfill_only_on_a_terminal(cli, agent, terminal, now_us):
     agent.executions = [make_execution("export", "1-one")]
     piped = cli("history").stdout
-    agent.executions[0] |= {"as_of": DAYS[0], "backfill": True}
+    agent.executions[0] |= {"as_of": DAYS[0], "run_id": "1-m1-backfill"}
     assert cli("history").stdout == piped
     assert "backfill for 2026-01-01 03:00:00Z" in terminal("history", "--utc")
+    agent.executions = [make_execution("export", "1-one", run_id="1-m1-custom")]
+    assert terminal("history").endswith("custom run\n")

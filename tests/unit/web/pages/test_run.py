@@ -7,7 +7,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import BACKFILL, Job, Status
+from meshcron.domain.model import Job, Status
+from meshcron.domain.run_marks import BACKFILL
 from meshcron.errors import NoLeader
 from meshcron.formats.audit import Note, Record
 from tests.unit.web.conftest import hidden

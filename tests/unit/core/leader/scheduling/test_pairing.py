@@ -5,7 +5,7 @@ import pytest
 from meshcron.core.leader.scheduling import pairing
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import is_backfill_run
+from meshcron.domain.run_marks import is_backfill_run
 from tests.unit.core.desk import Desk, minutely
 
 
