@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from meshcron.domain import results
-from meshcron.domain.reasons import NOT_NEEDED, ROLLOUT_FAILED
+from meshcron.domain.reasons import NOT_NEEDED, PARENT_NOT_NEEDED, ROLLOUT_FAILED
 
 JOB_FAILED = 1
 TIMED_OUT = 124
@@ -48,7 +48,7 @@ def exit_code[Json: Mapping[str, Any]](executions: list[Json]) -> int:
 
 
 def _code(execution: Mapping[str, Any]) -> int:
-    if execution["status"] == "success" or execution["reason"].startswith(NOT_NEEDED):
+    if execution["status"] == "success" or execution["reason"].startswith((NOT_NEEDED, PARENT_NOT_NEEDED)):
         return 0
     if execution["status"] == "timeout":
         return TIMED_OUT

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.handler import Handler
@@ -9,10 +10,10 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs import execution_list
 from meshcron.api.runs.runs import OVER_HEADER
-from meshcron.api.runs.waiting import DISK_SECONDS
+from meshcron.api.runs.waiting import is_stored
 from meshcron.errors import Forbidden, InvalidRequest
-from meshcron.service.reads.executions import is_over
-from meshcron.service.reads.periods import past_times, with_descendants
+from meshcron.service.reads.chain_runs import chain_runs
+from meshcron.service.reads.periods import past_times
 from meshcron.service.reads.time_states import PastTime, State
 from meshcron.service.schema import fields
 from meshcron.service.schema.execution_json import ExecutionJson
@@ -91,10 +92,6 @@ class ChainHandler(Handler):
     @operation(Section.RUNS, "viewer", "List the executions of a run and its descendants", OVER_HEADER)
     async def get(self, run_id: str) -> Listing[ExecutionJson]:
         service = self.context.service
-        found, are_over = await with_descendants(
-            service,
-            run_id,
-            lambda chain_run_id: is_over(service, chain_run_id, DISK_SECONDS, self.context.monotonic, self.pause),
-        )
-        self.set_header(OVER_HEADER.name, "true" if are_over else "false")
-        return execution_list.of_any_jobs(service, found, 0)
+        runs = await chain_runs(service, run_id, partial(is_stored, self))
+        self.set_header(OVER_HEADER.name, "true" if all(run.is_over for run in runs) else "false")
+        return execution_list.of_any_jobs(service, [execution for run in runs for execution in run.executions], 0)

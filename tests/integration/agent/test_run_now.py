@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from meshcron.cli.runs import run
+from meshcron.cli.runs import follow
 from tests.integration.agent.real_agent import until_there, wait_for
 from tests.integration.agent.test_changes import agent
 from tests.integration.cli.agent_cli import cli
@@ -68,14 +68,14 @@ def test_output_with_follow_waits_for_a_run_that_has_not_started(agent, cli, tmp
     agent.add(name, f"{until_there(tmp_path / 'go')}; echo $WHICH", shell=True, **fields)
     start(agent, name, WHICH="previous")
     run_id = start(agent, name, WHICH="requested")
-    poll = run._poll
+    poll = follow._poll
 
     def poll_and_release(*arguments, **options):
         found = poll(*arguments, **options)
         (tmp_path / "go").touch()
         return found
 
-    monkeypatch.setattr(run, "_poll", poll_and_release)
+    monkeypatch.setattr(follow, "_poll", poll_and_release)
     fallback = threading.Timer(20, (tmp_path / "go").touch)
     fallback.start()
     try:

@@ -127,3 +127,22 @@ def test_a_waiting_or_skipped_run_does_not_report_an_earlier_success(agents: lis
             assert "health" not in skipped.json
     finally:
         follower.call("POST", f"/v1/runs/{holder}/kill")
+
+
+@needs("curl")
+@pytest.mark.parametrize("at", range(3), ids=["leader", "follower", "worker"])
+def test_a_pipeline_gets_the_result_of_a_chain_and_only_its_own_output(agents: list[MeshAgent], at: int) -> None:
+    follower, (deploy, smoke, load) = agents[1], (f"{name}{at}" for name in ("deploy", "smoke", "load"))
+    follower.add(deploy, 'printf "deploying %s\\n" "$COMMIT"', tags={"role": "db"})
+    follower.add(smoke, "echo private", parent_job=deploy, tags={"role": "db"})
+    follower.add(load, "echo private; exit 7", parent_job=smoke, tags={"role": "db"})
+    env = {"MESHCRON_URL": agents[at].url, "MESHCRON_TOKEN": job_token(follower, deploy)}
+    commit, results = 'a"b\\c', [f"{smoke}: success", f"{load}: failed (exit code 7)"]
+
+    script = run("job-run", "--wait", "--chain", "--env", f"COMMIT={commit}", deploy, **env)
+    assert (script.returncode, script.stderr.splitlines()[-2:]) == (7, [f"job-run: {line}" for line in results])
+    assert follower.executions(deploy)[0]["output"] == f"deploying {commit}\n"
+
+    command = [sys.executable, "-m", "meshcron", "run", deploy, "--wait", "--chain"]
+    cli = subprocess.run(command, env=env, capture_output=True, text=True, timeout=70, check=False)
+    assert (cli.returncode, cli.stdout, cli.stderr.splitlines()) == (7, "deploying \n", results)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.base import client
-from meshcron.cli.runs import run
+from meshcron.cli.runs import follow
 from meshcron.domain.exit_codes import exit_code, last_attempts
 
 NEVER = "0001-01-01T00:00:00Z"
@@ -40,7 +40,7 @@ def job(**more: Any) -> dict[str, Any]:
 @pytest.fixture(autouse=True)
 def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove the delay between polls."""
-    monkeypatch.setattr(run, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr(follow, "POLL_SECONDS", 0.0)
     monkeypatch.setattr("meshcron.cli.jobs.run_start.DECISION_SECONDS", 0.0)
 
 
