@@ -38,9 +38,14 @@ def login_header(url: SplitResult, name: str = "Authorization") -> dict[str, str
     return {name: f"Basic {credentials}"} if credentials else {}
 
 
-def proxy_for(url: SplitResult, env: Mapping[str, str]) -> SplitResult | None:
-    """Return the proxy that the variables in `env` name for a URL, if any. Raises UnusableProxy."""
+def proxy_for(url: SplitResult, env: Mapping[str, str], *, fallback: str = "") -> SplitResult | None:
+    """Return the proxy that the variables in `env` name for a URL, if any. Raises UnusableProxy.
+
+    `fallback` is the variable that counts if that of the URL's scheme is empty.
+    """
     name = f"{url.scheme}_proxy"
+    if fallback and not _variable(env, name):
+        name = fallback
     text = _variable(env, name)
     if not text or _is_exempt(url, _variable(env, "no_proxy")):
         return None

@@ -115,6 +115,30 @@ def test_no_proxy_exempts_names_addresses_and_networks(post, proxy, host, variab
     assert ["via" in request.headers for request in hook.requests] == [is_proxied]
 
 
+@pytest.mark.parametrize("post", [CURL, *PATHS], indirect=True)
+@pytest.mark.parametrize(
+    ("variables", "is_proxied"),
+    [
+        ({"all_proxy": "me:right@{}"}, True),
+        ({"ALL_PROXY": "http://me:right@{}", "https_proxy": "me:wrong@{}"}, True),
+        ({"all_proxy": "me:right@{}", "http_proxy": ""}, True),
+        ({"all_proxy": "me:wrong@{}", "http_proxy": "me:right@{}"}, True),
+        ({"all_proxy": "me:right@{}", "no_proxy": "127.0.0.1"}, False),
+    ],
+)
+def test_all_proxy_counts_if_the_scheme_has_no_proxy(post, proxy, variables, is_proxied):
+    with Hook() as hook:
+        assert post(hook.url, **{name: value.format(proxy) for name, value in variables.items()})
+    assert ["via" in request.headers for request in hook.requests] == [is_proxied]
+
+
+@pytest.mark.parametrize("post", [WEBHOOK], indirect=True)
+def test_all_proxy_of_the_agent_holds_up_no_notification(post, proxy):
+    """Unlike with curl. That variable usually names a SOCKS proxy, which a webhook cannot use."""
+    with Hook() as hook:
+        assert post(hook.url, all_proxy=f"socks5://{proxy}")
+
+
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize(
     ("prefix", "is_accepted"),

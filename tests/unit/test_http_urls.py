@@ -40,3 +40,8 @@ def test_an_unusable_proxy_is_refused_without_quoting_it(proxy):
     with pytest.raises(UnusableProxy) as refusal:
         proxy_for(urlsplit("https://shop.test/"), {"https_proxy": proxy})
     assert str(refusal.value) == "https_proxy is not an HTTP proxy; use http://HOST:PORT, or set no_proxy"
+
+
+def test_a_socks_proxy_in_the_fallback_is_refused_rather_than_bypassed():
+    with pytest.raises(UnusableProxy, match=r"^all_proxy is not an HTTP proxy"):
+        proxy_for(urlsplit("https://shop.test/"), {"ALL_PROXY": "socks5://proxy.test"}, fallback="all_proxy")

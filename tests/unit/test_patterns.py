@@ -11,13 +11,13 @@ from meshcron.runtime.processes.http_variables import filled, in_json
 from meshcron.text import toml_text
 
 
-def test_a_value_substituted_into_a_json_template_cannot_break_out_of_its_string() -> None:
+def test_a_value_in_a_json_string_arrives_unchanged() -> None:
     """The test tries all short combinations of quotes, backslashes and separators as the value. The other fields of the
     JSON document must stay unchanged."""
     for length in range(6):
         for value in map("".join, product('"\\,:u\n', repeat=length)):
             body = json.loads(filled(r'{"a": "\"", "text": "x${V}", "z": 1}', {"V": value}, in_json))
-            assert {**body, "text": body["text"][0]} == {"a": '"', "text": "x", "z": 1}
+            assert body == {"a": '"', "text": f"x{value}", "z": 1}
 
 
 @pytest.mark.parametrize("last", ["a", '"a"', r'"a\"b"', "'a'", " a "])

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS
 from meshcron.domain.model import Job
+from meshcron.domain.request_variables import VARIABLE
 from meshcron.errors import InvalidRequest, MissingField
 from meshcron.service.job_metadata import is_from_user
 from meshcron.service.schema import fields, job_json
@@ -29,7 +30,6 @@ HEADERS_HINT = 'use an array such as ["Content-Type: application/json"]'
 _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+ *:[^\x00-\x08\x0a-\x1f]*", re.ASCII)
 _CODES = re.compile(r" *[1-5][0-9]{2}( *, *[1-5][0-9]{2})* *")
 _METHOD = re.compile(r"[A-Za-z]{0,32}")
-_VARIABLE = re.compile(r"\$\{\w+\}")
 _CREDENTIAL = r"(?:password|passwd|secret|token|api[_-]?key|authorization)"
 _CREDENTIALS = re.compile(
     rf"""^https?://[^/?#:]*:([^/?#]+)@  # the login of a URL
@@ -79,7 +79,7 @@ def literal_credentials(job: Job) -> list[str]:
     return [
         f"executor_config.{key} seems to contain a password or token, which every viewer can read; {remedy}"
         for key in ("url", "headers", "body")
-        if any(not _VARIABLE.search("".join(found)) for found in _CREDENTIALS.findall(config.get(key, "")))
+        if any(not VARIABLE.search("".join(found)) for found in _CREDENTIALS.findall(config.get(key, "")))
     ]
 
 
@@ -87,10 +87,10 @@ def _check_url(url: str, path: str) -> None:
     hint = "use an address such as https://example.org/cron"
     if not _URL(url, path):
         raise MissingField(path, hint)
-    if _VARIABLE.match(url):  # the whole address may be a secret
+    if VARIABLE.match(url):  # the whole address may be a secret
         return
     try:
-        parts = urlsplit(_VARIABLE.sub("1", url))
+        parts = urlsplit(VARIABLE.sub("1", url))
         is_valid = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0 and " " not in parts.netloc
     except ValueError:
         is_valid = False

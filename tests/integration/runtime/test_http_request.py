@@ -16,6 +16,7 @@ import pytest
 
 from meshcron.runtime.processes import http_context, http_request
 from tests.integration.runtime.http_paths import PATHS, PROGRAM, SENDER, sending
+from tests.programs import needs
 
 FORM, JSON = "application/x-www-form-urlencoded", "application/json"
 
@@ -139,6 +140,14 @@ def test_a_variable_arrives_unchanged_in_the_url_headers_and_body(send, monkeypa
     assert parse_qsl(send(body="v=${V}&last=1").body) == [("v", value), ("last", "1")]
 
 
+@needs("jq")
+@pytest.mark.parametrize("value", [r"C:\new", r"\\nas\backup", r"x\"y", r"\u00e4\/", "a\tb\x01\n", "ä😀"])
+def test_a_value_in_a_json_string_is_escaped_as_by_jq(send, monkeypatch, value):
+    monkeypatch.setenv("V", value)
+    by_jq = subprocess.check_output(["jq", "-ncj", "--arg", "V", value, "{a: $V}"], encoding="utf-8")
+    assert send(body='{"a":"${V}"}').body == by_jq
+
+
 @pytest.mark.parametrize(
     ("url", "value", "path"),
     [
@@ -164,12 +173,11 @@ def test_a_variable_that_holds_several_parts_of_a_url_is_not_escaped(send, monke
     [
         ('{"a": ${V}}', [], '{"b": "c"}', '{"a": {"b": "c"}}'),
         ("${V}", [f"Content-Type: {JSON}"], '{"b": "c"}', '{"b": "c"}'),
-        ('{"a": "${V}"}', [], 'x\\"y\\n', '{"a": "x\\"y\\n"}'),
         ('say "${V}"', [], 'a"&', 'say "a"&"'),
         ("a=${V}", ["Content-Type: text/plain"], "b&c", "a=b&c"),
     ],
 )
-def test_a_variable_is_not_escaped_in_a_plain_text_body_or_if_it_already_holds_json(
+def test_a_variable_is_not_escaped_in_a_plain_text_body_or_outside_a_json_string(
     send, monkeypatch, body, headers, value, sent
 ):
     monkeypatch.setenv("V", value)

@@ -39,6 +39,7 @@ SOURCES = (
     "http_urls.py",
     "tls.py",
     "domain/constants.py",
+    "domain/request_variables.py",
     "runtime/processes/mask_output.py",
     "runtime/processes/secret_forms.py",
     *(f"runtime/processes/http_{name}.py" for name in ("connections", "context", "redirects", "request", "variables")),

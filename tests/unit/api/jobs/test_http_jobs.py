@@ -72,8 +72,11 @@ def test_literal_password_in_an_http_job_gets_a_warning(
     admin: Client, config: dict[str, object], fields: list[str]
 ) -> None:
     """Every viewer can read the job. The warning names the field and does not repeat the value."""
-    job = {"name": "a", "schedule": "@daily", "executor": "http"}
+    job = {"name": "a", "schedule": "@daily", "executor": "http", "secrets": ["PW", "T"]}
+    for name in job["secrets"]:
+        admin("PUT", f"/v1/secrets/{name}", {"value": "correct horse"})
     response = admin("POST", "/v1/jobs", job | {"executor_config": {"url": "https://example.org"} | config})
+    assert response.status == 201
     warnings = response.json.get("warnings", [])
     assert [text.split()[0] for text in warnings] == [f"executor_config.{field}" for field in fields]
     assert all("meshcron secret set" in text and "sesame" not in text for text in warnings)
