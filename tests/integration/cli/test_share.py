@@ -19,6 +19,8 @@ import requests
 from tests.certificates import certificate
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
 from tests.ports import HERE, free_ports
+from tests.programs import needs
+from tests.unit.test_scripts import run
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 
@@ -68,6 +70,15 @@ def test_the_web_ui_stays_shared_across_a_restart_until_it_is_unshared(agent: Re
     with pytest.raises(ConnectionRefusedError):
         fingerprint(base)
     assert file.read_text().strip() == ""
+
+
+@needs("curl")
+def test_the_scripts_find_the_agent_while_its_page_is_shared(agent: RealAgent) -> None:
+    agent.start()
+    assert meshcron(*SHARE, "--data-dir", agent.directory).returncode == 0
+    for variables in ({}, {"MESHCRON_URL": agent.url}):
+        result = run("api", "GET", "/v1/jobs", MESHCRON_DATA_DIR=agent.directory, **variables)
+        assert (result.returncode, result.stderr, result.stdout.strip()) == (0, "", "[]")
 
 
 def test_the_web_ui_can_be_shared_with_a_custom_certificate_or_over_plain_http(

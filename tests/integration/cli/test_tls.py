@@ -9,13 +9,17 @@ import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from meshcron.cli.machine import running_config
-from tests.certificates import certificate
+from tests.certificates import certificate, dated_certificate
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment, meshcron, wait_for
+from tests.integration.notify.loopback import Hook
+from tests.programs import needs
+from tests.unit.test_scripts import run
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 
@@ -91,3 +95,28 @@ def test_a_cli_without_the_data_directory_verifies_the_certificate(agent: RealAg
     env = {"MESHCRON_TOKEN": agent.token, "MESHCRON_URL": agent.url, "MESHCRON_DATA_DIR": str(tmp_path / "none")}
     result = meshcron("status", **env)
     assert (result.returncode, "is not trusted" in result.stderr) == (4, True)
+
+
+@needs("curl")
+@pytest.mark.parametrize(
+    ("fault", "remedy"),
+    [("issuer", "MESHCRON_CA_FILE"), ("name", "api_names"), ("expired", "clocks"), ("early", "clocks")],
+)
+def test_the_cli_and_the_scripts_give_the_same_remedy_for_each_fault_of_a_certificate(
+    tmp_path: Path, fault: str, remedy: str
+) -> None:
+    if year := {"expired": 2001, "early": 2098}.get(fault):
+        files = dated_certificate(tmp_path, datetime(year, 1, 1, tzinfo=UTC), datetime(year, 2, 1, tzinfo=UTC))
+    else:
+        files = certificate(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*files)
+    with Hook(tls=context) as server:
+        url = server.url.replace("127.0.0.1", "localhost")  # the name of a dated certificate
+        env = {"MESHCRON_URL": url, "MESHCRON_TOKEN": "token", "MESHCRON_DATA_DIR": str(tmp_path / "none")}
+        env |= {} if fault == "issuer" else {"MESHCRON_CA_FILE": str(files[0])}
+        script, command = run("job-list", **env), meshcron("ls", **env)
+    advice = script.stderr.splitlines()[-1]
+    assert (script.returncode, command.returncode, server.requests) == (CURL_NOT_TRUSTED, 4, [])
+    assert remedy in advice
+    assert advice.lower() in command.stderr.lower()
