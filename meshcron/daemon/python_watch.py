@@ -15,6 +15,7 @@ from pathlib import Path
 import structlog
 
 from meshcron import spare_python, systemd
+from meshcron.runtime.installation import Sources
 from meshcron.runtime.tasks import next_check
 
 log = structlog.get_logger()
@@ -25,6 +26,9 @@ RETRY_SECONDS_MAX = 3600.0
 
 INTERPRETER = Path(sys.executable).resolve()
 """The file that this process was started from, such as /usr/bin/python3.15. A security update keeps its name."""
+
+ENVIRONMENT = Sources(f"{sys.prefix}/pyvenv.cfg")
+"""An installation for another Python changes this file. An upgrade of the distribution does not."""
 
 
 async def watch_python(restart: Callable[[], None]) -> None:
@@ -49,7 +53,10 @@ def _has_spare() -> bool:
 
 
 def _is_replaced() -> bool:
-    return Path(sys.executable).resolve() != INTERPRETER or not INTERPRETER.exists()
+    """An installation leads to another Python too, but it decides about the restart itself: it may have --no-start."""
+    if not INTERPRETER.exists():
+        return True
+    return Path(sys.executable).resolve() != INTERPRETER and ENVIRONMENT.are_unchanged()
 
 
 async def _program_starts() -> bool:

@@ -28,7 +28,7 @@ def _checksum(file: str | Path) -> int | None:
 
 
 class Sources:
-    """Files, relative to PACKAGE, with the content that they have now. Create it at the agent's start."""
+    """Files, absolute or relative to PACKAGE, with the content that they have now. Create it at the agent's start."""
 
     def __init__(self, *names: str) -> None:
         self._checksums = {name: _checksum(PACKAGE / name) for name in names}

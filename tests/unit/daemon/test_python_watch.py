@@ -9,6 +9,7 @@ import pytest
 
 from meshcron import spare_python, systemd
 from meshcron.daemon import python_watch
+from meshcron.runtime.installation import Sources
 
 
 class StillRunning(Exception):
@@ -23,6 +24,8 @@ def python(tmp_path, monkeypatch):
     (tmp_path / "python3").symlink_to("python3.11")
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python3"))
     monkeypatch.setattr(sys, "argv", ["true"])
+    (tmp_path / "pyvenv.cfg").write_text("executable = python3.11")
+    monkeypatch.setattr(python_watch, "ENVIRONMENT", Sources(str(tmp_path / "pyvenv.cfg")))
     monkeypatch.setattr(python_watch, "INTERPRETER", (tmp_path / "python3").resolve())
     monkeypatch.setattr(spare_python, "PROGRAM", tmp_path / "spare")
     monkeypatch.setenv("NOTIFY_SOCKET", "/none")
@@ -47,6 +50,16 @@ def test_the_agent_restarts_when_its_python_becomes_another_version(python, monk
     assert not restarts(monkeypatch)
     python.unlink()
     python.symlink_to("python3.13")
+    assert restarts(monkeypatch)
+
+
+def test_an_installation_for_another_python_does_not_restart_the_agent_while_its_own_exists(python, monkeypatch):
+    """The installation may have the option --no-start."""
+    python.unlink()
+    python.symlink_to("python3.13")
+    python.with_name("pyvenv.cfg").write_text("executable = python3.13")
+    assert not restarts(monkeypatch)
+    python.with_name("python3.11").unlink()
     assert restarts(monkeypatch)
 
 
