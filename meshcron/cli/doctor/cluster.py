@@ -15,7 +15,7 @@ from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS, receiver_remedy
 from meshcron.domain.quorum import Verdict, verdict_on
 from meshcron.domain.reasons import sleep_words
-from meshcron.domain.versions import refused_warning
+from meshcron.domain.versions import pending_restart, refused_warning
 from meshcron.formats.messages import HOW_TO_REJOIN, REMOVED
 from meshcron.systemd import see_log
 from meshcron.text import durations
@@ -65,9 +65,8 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
     for machine in others(report):
         names.setdefault(machine.version, []).append(machine.name)
     unknown = names.pop("", [])
-    if installed not in {None, report.version}:
-        message = f"meshcron {installed} is installed, but the agent still runs {report.version}"
-        yield Finding("versions", "warning", message, "restart the agent")
+    if installed and (restart := pending_restart(installed, report.version)):
+        yield Finding("versions", "warning", *restart)
     versions = "; ".join(f"{version} on {listed(names[version])}" for version in sorted(names, key=_version_order))
     protocols = {machine.protocol for machine in report.machines if machine.version}
     refused = [machine.name for machine in report.machines if machine.refused]

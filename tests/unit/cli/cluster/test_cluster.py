@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from meshcron.formats.protocol import PROTOCOL
+from meshcron.version import version
 from tests.unit.cli.conftest import Reply, make_job, make_member
 
 
@@ -68,6 +70,17 @@ def test_status_on_a_worker_explains_why_the_cluster_has_no_leader(cli: Any, age
     result = cli("status")
     assert (result.exit_code, result.stdout) == (4, "")
     assert result.stderr == "meshcron: not ready: no majority of the voters: no contact with two for 9 s\n"
+
+
+def test_status_names_the_pending_restart_only_of_the_agent_on_this_machine(
+    cli: Any, agent: Any, tmp_path: Path
+) -> None:
+    env = {"MESHCRON_DATA_DIR": str(tmp_path)}
+    assert cli("status", env=env).stderr == ""
+    (tmp_path / "agent.json").write_text(json.dumps({"url": agent.url, "pid": os.getpid()}))
+    result = cli("status", env=env)
+    warning = f"warning: meshcron {version()} is installed, but the agent still runs 0.1.0. Try: restart the agent\n"
+    assert (result.exit_code, result.stderr) == (0, warning)
 
 
 def test_status_json_adds_readiness(cli: Any, agent: Any) -> None:
