@@ -12,8 +12,8 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.due_ticks import DueTicks, next_new_tick, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule, logical_text
-from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.job_zones import zone_of
 from meshcron.domain.model import Job
 from meshcron.domain.run_variables import logical_us, whole_second_us
 

@@ -12,8 +12,9 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import Job
 from meshcron.cli.jobs.typed_schedule import needs_zone, with_exact_time
-from meshcron.core.schedule.schedule import parse, zone_of
+from meshcron.core.schedule.schedule import parse
 from meshcron.domain.job_fields import ALL_FIELDS
+from meshcron.domain.job_zones import zone_of
 from meshcron.errors import MeshcronError
 from meshcron.text.times import in_zone
 

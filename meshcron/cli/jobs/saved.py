@@ -16,7 +16,7 @@ from meshcron.cli.jobs.shell_paths import data_paths
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job
-from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
+from meshcron.domain.job_zones import DEFAULT_TIMEZONE
 from meshcron.domain.model import (
     DEFAULT_GRACE_US,
     HOST_TAG,

@@ -14,9 +14,10 @@ from math import gcd
 from meshcron.core.schedule.blackouts import blackout_end, read_window
 from meshcron.core.schedule.cron import read_fields
 from meshcron.core.schedule.job_schedule import WEEK_DAYS, job_schedule
-from meshcron.core.schedule.schedule import CronSchedule, EverySchedule, Schedule, parse, zone_of
+from meshcron.core.schedule.schedule import CronSchedule, EverySchedule, Schedule, parse
 from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.job_zones import zone_of
 from meshcron.domain.model import Job
 
 WEEK_S = WEEK_DAYS * DAY_S

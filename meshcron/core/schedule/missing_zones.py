@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.schedule.schedule import zone_of
 from meshcron.core.schedule.wall_clock import wall_clock
+from meshcron.domain.job_zones import zone_of
 from meshcron.domain.model import Job
 from meshcron.domain.suspensions import keeps_definition, zone_cause
 from meshcron.errors import InvalidSchedule

@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from meshcron.core.schedule.blackouts import blackout_end
 from meshcron.core.schedule.calendars import holiday_end
-from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain import pauses
 from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.job_zones import zone_of
 from meshcron.domain.model import Job, Resource, ResourceKind
 from meshcron.domain.pauses import Paused
 

@@ -9,7 +9,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.due_ticks import DueTicks
 from meshcron.core.leader.job_guard import JobGuard
 from meshcron.core.moved_ticks import position_in_zone
-from meshcron.core.schedule.schedule import zone_of
+from meshcron.domain.job_zones import zone_of
 from meshcron.formats.entries import Entry, Reseat
 
 JOBS_PER_TURN = 20
