@@ -48,6 +48,9 @@ OTHER_DATE = re.compile(
 
 WITHOUT_YEAR = re.compile(rf"(?P<link>{_LINK} ?(?:the )?)?(?P<in_words>{_DAY_AND_MONTH})", re.IGNORECASE)
 
+_IDENTIFIER = re.compile(r"\{?\b(?:[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}|[\da-f]{24,})\b\}?", re.IGNORECASE)
+"""A UUID or a hash. Its digits can resemble a date or a range, but never stand for one."""
+
 _NUMBERED_HOLIDAY = re.compile(r"(?<![\d.])[1-4]\. ?(?=Advent|\w{4,20}(?<!mon|ens|ers|rei|ams|onn)tag\b)")
 """The number in a name such as "2. Weihnachtstag". Before a day of the week, it may be a day of the month."""
 
@@ -81,7 +84,8 @@ class Span(NamedTuple):
 
 
 def split_dates(text: str) -> tuple[list[Span], str]:
-    """Return the dates and ranges of a text, and the text with a DATE_MARK for each. Raises NoSuchDay."""
+    """Return the dates and ranges of a text, and its rest: a DATE_MARK for each, and no IDs. Raises NoSuchDay."""
+    text = _IDENTIFIER.sub("", text)
     spans: list[Span] = []
     gaps: list[str] = []
     end, may_continue = 0, False

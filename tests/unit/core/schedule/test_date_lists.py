@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import random
 from datetime import date, timedelta
+from uuid import UUID
 
 import pytest
 
@@ -121,6 +123,23 @@ def test_the_text_beside_a_date_is_its_name(text: str, name: str) -> None:
 )
 def test_a_number_in_a_name_is_not_another_day(day: str, separator: str, name: str) -> None:
     assert json.loads(calendar_body(f"{day}{separator}{name}")) == [[day, day, name]]
+
+
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("id,date,name", "{id},{day},Closed"),
+        ("date;name;id", "{day};Closed;{{{id}}}"),
+        ("", "{day},{id},Closed"),
+        ("", "{day} Closed {id.hex}"),
+    ],
+)
+def test_the_digits_of_an_identifier_are_not_days(header: str, row: str) -> None:
+    rng = random.Random(1)
+    ids = [UUID("20270105-2027-1224-8000-a20271225b00"), *(UUID(int=rng.getrandbits(128)) for _ in range(40))]
+    days = [str(date(2027, 1, 1) + timedelta(weeks=week)) for week in range(len(ids))]
+    rows = [row.format(day=day, id=uuid) for day, uuid in zip(days, ids, strict=True)]
+    assert json.loads(calendar_body("\n".join([header, *rows]))) == [[day, day, "Closed"] for day in days]
 
 
 @pytest.mark.parametrize(
