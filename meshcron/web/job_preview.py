@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.domain.model import OS_TAG, Job
 from meshcron.errors import InvalidRequest
 from meshcron.service.cluster_views import ALIVE, MemberView, fitting
-from meshcron.service.schema import fields, forms
+from meshcron.service.schema import fields, forms, job_times
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained
 from meshcron.web.widgets import where
@@ -21,7 +21,6 @@ from meshcron.web.widgets.job_fields import (
     Texts,
     json_value,
     wanted_tags,
-    with_exact_times,
 )
 from meshcron.web.widgets.text import Times
 from meshcron.zones import ZoneInfo
@@ -75,14 +74,14 @@ def _explained(service: Service, texts: Texts, job: Job) -> Explained | None:
     """The schedule in words and its next runs, or None without a schedule. Raises InvalidRequest."""
     if not texts["schedule"]:
         return None
-    zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
+    zone = fields.timezone(texts["timezone"], "timezone")
+    schedule, _ = job_times.exact_schedule(fields.line()(texts["schedule"], "schedule"), zone)
     days = texts["crontab_days"] == TRUE
     seed = texts["schedule_seed"] or texts["name"]
     explained = service.schedules.explain(schedule, zone, seed, NEXT_RUNS_SHOWN, crontab_days=days)
     if not any(texts[key] for key in SHIFTING_KEYS):
         return explained
     job = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
-    texts = with_exact_times(texts)
     job = forms.with_fields(job, {key: json_value(INPUTS[key], texts[key]) for key in SHIFTING_KEYS})
     return replace(explained, next_wall_us=service.schedules.coming_of(job, NEXT_RUNS_SHOWN))
 

@@ -10,7 +10,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.errors import InvalidRequest
-from meshcron.service.schema import fields
+from meshcron.service.schema import fields, job_times
 from meshcron.service.schema.json_types import Time, about
 from meshcron.text.times import instant_text
 
@@ -42,9 +42,11 @@ class ExplainHandler(Handler):
         schedule = query.text("schedule")
         if not schedule:
             raise InvalidRequest("schedule", "is missing", "add it to the URL, such as ?schedule=0+30+*+*+*+*")
+        timezone = fields.timezone(query.text("timezone") or "", "timezone")
+        schedule, _ = job_times.exact_schedule(fields.line()(schedule, "schedule"), timezone)
         explained = self.context.service.schedules.explain(
-            fields.line()(schedule, "schedule"),
-            fields.timezone(query.text("timezone") or "", "timezone"),
+            schedule,
+            timezone,
             fields.line()(query.text("name") or "", "name"),
             query.whole("count", 1, TICKS_MAX) or TICKS_DEFAULT,
         )

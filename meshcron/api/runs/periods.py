@@ -15,7 +15,7 @@ from meshcron.errors import Forbidden, InvalidRequest
 from meshcron.service.reads.chain_runs import chain_runs
 from meshcron.service.reads.periods import past_times
 from meshcron.service.reads.time_states import PastTime, State
-from meshcron.service.schema import fields
+from meshcron.service.schema import fields, job_times
 from meshcron.service.schema.execution_json import ExecutionJson
 from meshcron.service.schema.json_types import Time, about
 from meshcron.text.times import instant_text
@@ -58,7 +58,8 @@ class TimesHandler(Handler):
     async def get(self, name: str) -> Listing[PastTimeJson]:
         service = self.context.service
         view, now_us = service.job(fields.name(name, "name")), service.cluster.cluster_wall_us()
-        since_us, until_us = self.query.instant("since"), self.query.instant("until")
+        zone = job_times.zone(view.job.schedule, view.job.timezone)
+        since_us, until_us = self.query.instant("since", zone), self.query.instant("until", zone)
         if since_us is None or not self.query.text("since"):
             raise InvalidRequest("since", "is required", "give a time in RFC 3339 format, such as 2030-01-31T12:00:00Z")
         if (digest := self.query.text("env_sha256") or "") and not self.caller.may("operator"):

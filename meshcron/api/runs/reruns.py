@@ -16,7 +16,7 @@ from meshcron.domain.run_marks import is_backfill_run
 from meshcron.domain.run_variables import Run, as_of_us
 from meshcron.service.actions import reruns
 from meshcron.service.caller import Caller
-from meshcron.service.schema import fields, forms
+from meshcron.service.schema import fields, forms, job_times
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Texts, Time, about
 from meshcron.service.service import Service
@@ -59,9 +59,15 @@ class RunAsOfHandler(WaitingHandler):
     async def post(self, name: str) -> JobJson:
         body, name = self.body(), fields.name(name, "name")
         refuse_unknown_keys(body, RunAsOfInput.__annotations__)
-        time_us, env = fields.instant(body.get("time"), "time"), forms.run_form(body)
+        env = forms.run_form(body)
         on = () if body.get("agents") is None else agents_of(body["agents"])
-        return await _start(self, partial(reruns.plan_as_of, name=name, as_of_us=time_us, env=env, on=on))
+
+        def make_plan(service: Service, caller: Caller) -> reruns.Rerun:
+            job = service.job(name).job
+            time_us = fields.instant(body.get("time"), "time", job_times.zone(job.schedule, job.timezone))
+            return reruns.plan_as_of(service, caller, name, time_us, env=env, on=on)
+
+        return await _start(self, make_plan)
 
 
 async def _start(handler: WaitingHandler, make_plan: Callable[[Service, Caller], reruns.Rerun]) -> JobJson:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from contextlib import suppress
 
 from meshcron import config_loader
 from meshcron.cli.base import times
@@ -16,7 +15,6 @@ from meshcron.core.schedule.schedule import parse
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.job_zones import zone_of
 from meshcron.errors import MeshcronError
-from meshcron.text.times import in_zone
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 
@@ -67,30 +65,6 @@ def exact_times(screen: Screen, given: Job, timezone: str) -> Job:
     exact = {"schedule": with_exact_time(screen, given["schedule"], timezone)} if "schedule" in given else {}
     for key in filter(given.get, LIMITS):
         zone = parse("@manually", timezone=zone_of(given.get("schedule", ""), timezone)).timezone
-        text = in_zone(_with_date(given[key], zone, screen.now_us), zone, is_end=key == "expires_at")
-        exact[key] = times.instant(ALL_FIELDS[key].flags[0], text, screen.now_us, ahead=True, utc=True)
+        option, is_end = ALL_FIELDS[key].flags[0], key == "expires_at"
+        exact[key] = times.instant(option, given[key], screen.now_us, ahead=True, zone=zone, is_end=is_end)
     return exact
-
-
-def moved_days(stored: Job, changes: Job) -> Job:
-    """The limits that keep a job's first and last day if the changes give it another zone. A time of day stays."""
-    old = zone_of(stored["schedule"], stored["timezone"])
-    new = zone_of(changes.get("schedule") or stored["schedule"], (stored | changes)["timezone"] or "")
-    moved: Job = {}
-    for key in LIMITS if old != new else ():
-        if key not in changes and (instant_us := times.read(stored.get(key))):
-            is_end = key == "expires_at"
-            with suppress(ValueError, OverflowError, KeyError):  # this machine may lack the zone
-                day = times.local(instant_us, old).date().isoformat()
-                if times.read(in_zone(day, old, is_end=is_end)) == instant_us:
-                    moved[key] = in_zone(day, new, is_end=is_end)
-    return moved
-
-
-def _with_date(text: str, zone: str, now_us: int) -> str:
-    """Replace `tomorrow` or `friday 20:00` with its date in a zone. Any other text is returned unchanged."""
-    if ":" in text or text.isalpha():
-        with suppress(ValueError, OverflowError):
-            moment = times.day_and_time(text, times.local(now_us, zone), ahead=True)
-            return text if moment.tzinfo else (moment if ":" in text else moment.date()).isoformat()
-    return text

@@ -31,7 +31,7 @@ from meshcron.cli.jobs.job_options import (
     settings,
     with_options,
 )
-from meshcron.cli.jobs.job_times import LIMITS, exact_times, moved_days, zone_after
+from meshcron.cli.jobs.job_times import LIMITS, exact_times, zone_after
 from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
 from meshcron.cli.jobs.saved import WITH_HINTS, print_saved, warn
@@ -130,10 +130,8 @@ def set_(
     without_headers = [key for arg, key in map(_option_and_key, clear) if arg == "header"]
     for cleared in clear:
         _clear(client, name, changes, cleared, fields)
-    if schedule or "timezone" in changes or any(map(changes.get, LIMITS)):
-        stored = get_job(client, name)
-        changes |= exact_times(screen, changes, zone_after(stored, changes))
-        changes |= moved_days(stored, changes)
+    if schedule or any(map(changes.get, LIMITS)):
+        changes |= exact_times(screen, changes, zone_after(get_job(client, name), changes))
     request = take_request(changes)
     refuse_command(request, has_command=COMMAND in ctx.meta)
     if COMMAND in ctx.meta:

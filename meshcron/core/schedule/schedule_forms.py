@@ -67,7 +67,7 @@ def read_instant(token: CronToken) -> int:
     Raises InvalidSchedule for anything else, including a time without an offset and a leap second.
     """
     try:
-        found = times.parse(token.text, strict=True)
+        found = times.parse(token.text)
     except times.OutOfRange as error:
         CronToken("", token.column + error.at).refuse(str(error), _RFC3339_HINT)
     if found is None:

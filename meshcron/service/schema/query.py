@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from datetime import UTC, tzinfo
 from operator import itemgetter
 from typing import Any
 
@@ -91,10 +92,10 @@ class Query:
         given = self.text(name)
         return None if given is None else given == "" or fields.flag_word(given, name)
 
-    def instant(self, name: str) -> int | None:
-        """The value as an RFC 3339 time, in microseconds."""
+    def instant(self, name: str, zone: tzinfo = UTC) -> int | None:
+        """The value as a date or time, in microseconds. A date that ends a period includes its whole day."""
         given = self.text(name)
-        return None if given is None else fields.instant(given, name)
+        return None if given is None else fields.instant(given, name, zone, is_end=name in {"until", "to"})
 
     def members(self, name: str) -> Iterator[tuple[str, str]]:
         """The parameters `name=key=value` and `name[key]=value`, as pairs of key and value."""

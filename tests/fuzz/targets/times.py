@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from zoneinfo import ZoneInfo
+
 from meshcron.core.schedule import blackouts, calendars, schedule
 from meshcron.errors import MeshcronError
 from meshcron.text import durations, sizes, times
@@ -77,7 +79,7 @@ def _check_duration(text: str) -> bool:
 
 def _check_instant(text: str) -> bool:
     try:
-        wall_us = times.instant_us(times.with_midnight(text, "Europe/Berlin"))
+        wall_us = times.instant_us(text, ZoneInfo("Europe/Berlin"))
     except ValueError as error:
         assert str(error).startswith(("is not", "lies")), "the message is Python's"
         return False

@@ -118,6 +118,12 @@ def test_a_dry_run_warns_about_each_difference_from_dkron(
     assert cluster.jobs() == {}
 
 
+def test_a_single_run_with_a_grace_period_gets_that_start_deadline(cluster: Cluster) -> None:
+    assert "warning" not in cluster.import_([job("a", schedule="@after 2090-03-01T09:00:00Z <PT30M")])
+    imported = cluster.jobs()["a"]
+    assert (imported["schedule"], imported["start_deadline"]) == ("@at 2090-03-01T09:00:00Z", "30m")
+
+
 def test_the_tz_option_applies_only_to_jobs_without_a_time_zone(cluster: Cluster) -> None:
     jobs = [job("a", schedule=NIGHTLY), job("b", schedule=NIGHTLY, timezone="Asia/Tokyo")]
     jobs.append(job("c", schedule=f"CRON_TZ=Asia/Tokyo {NIGHTLY}"))

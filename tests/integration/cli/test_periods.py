@@ -24,8 +24,8 @@ def test_the_times_follow_the_zone_and_the_exclusions_but_not_pauses(agent, cli,
         return [one["at"][5:16] for one in json.loads(listed)]
 
     agent.add("night", schedule="30 2 * * *", timezone="Europe/Berlin", disabled=True)
-    assert times("night", "2025-03-29", "2025-04-01") == ["03-29T01:30", "03-30T01:00", "03-31T00:30"]
-    assert times("night", "2025-10-25", "2025-10-28") == ["10-25T00:30", "10-26T00:30", "10-27T01:30"]
+    assert times("night", "2025-03-29", "2025-03-31") == ["03-29T01:30", "03-30T01:00", "03-31T00:30"]
+    assert times("night", "2025-10-25", "2025-10-27") == ["10-25T00:30", "10-26T00:30", "10-27T01:30"]
 
     (tmp_path / "days").write_text("2025-12-25\n")
     cli("calendar", "set", "holidays", str(tmp_path / "days"))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.simulation.outcomes.clock import PERIOD, PERIODS
+from tests.simulation.outcomes.clock import MIDNIGHT, PERIOD, PERIODS
 from tests.simulation.outcomes.commands import CHECK
 from tests.simulation.outcomes.machines import CONTAINER
 from tests.simulation.outcomes.story import Time
@@ -27,7 +27,7 @@ SHAPES = (
 VALUES = {
     "blackout": [Time(minute * PERIOD) for minute in range(PERIODS)],
     "container": [CONTAINER],
-    "expires_at": [Time(130), Time(190)],
+    "expires_at": [Time(MIDNIGHT - 1), Time(190)],
     "grace": [15],
     "jitter": [10],
     "lock": ["db"],
@@ -38,7 +38,7 @@ VALUES = {
     "skip": ["today", "tomorrow"],
     "standalone": [True],
     "start_deadline": [25, 45],
-    "starts_at": [Time(50), Time(110)],
+    "starts_at": [Time(50), Time(MIDNIGHT)],
     "timeout": [10, 30],
 }
 """The values that replace those of `OPTIONS`, which suit a faster clock. `tags` and `needs` depend on the machines."""

@@ -29,6 +29,14 @@ def rfc3339(second: float) -> str:
     return (START + timedelta(seconds=second)).isoformat()
 
 
+def as_typed(second: int, *, is_end: bool = False) -> str:
+    """Format a time as a user writes it in a job. The first or last second of a day is only a date."""
+    moment = START + timedelta(seconds=second)
+    if second == (MIDNIGHT - 1 if is_end else MIDNIGHT):
+        return f"{moment:%F}"
+    return (f"{moment:%FT%T}", f"{moment:%FT%T%z}", f"{moment:%F %T}")[second % 3]
+
+
 def from_rfc3339(text: str) -> int:
     return int((datetime.fromisoformat(text) - START).total_seconds())
 

@@ -134,7 +134,7 @@ BAD_TOKENS: list[tuple[str, dict[str, Any]]] = [
     ("role", {"name": "a"}),
     *[("role", {"name": "a", "role": bad}) for bad in ("root", "", "Admin", 1, [], {}, True)],
     *[("expires_in", {"name": "a", "role": "viewer", "expires_in": bad}) for bad in ("soon", -1, "500d", True, [])],
-    *[("expires_at", {"name": "a", "role": "viewer", "expires_at": bad}) for bad in ("soon", 1, [], "2030-01-01")],
+    *[("expires_at", {"name": "a", "role": "viewer", "expires_at": bad}) for bad in ("soon", 1, [], "2030-02-30")],
     ("expires_in", {"name": "a", "role": "viewer", "expires_in": "1h", "expires_at": "2030-01-01T00:00:00Z"}),
 ]
 """Bad token requests: (the field that the error names, body)."""

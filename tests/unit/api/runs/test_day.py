@@ -90,7 +90,7 @@ def test_day_timeline_lists_failed_jobs_first_then_the_latest_finished(admin: Cl
 @pytest.mark.parametrize(
     ("query", "field", "hint"),
     [
-        ("from=x", "from", "RFC 3339"),
+        ("from=x", "from", "2030-01-31 12:00"),
         ("from=2030-01-02T00:00:00Z&to=2030-01-01T00:00:00Z", "to", "a time after 2030-01-02T00:00:00Z"),
         ("from=2030-01-01T00:00:00Z&to=2030-02-01T00:00:00Z", "to", "2030-01-08T00:00:00Z or earlier"),
         ("_sort=name", "_sort", "leave it out"),

@@ -38,6 +38,7 @@ def at(cli, monkeypatch):
         (NOON, "'@at 2028-02-29 08:09:05'", "2028-02-29T08:09:05+01:00"),
         (NOON, "'@at in 2h'", "2027-01-15T14:00:00+01:00"),
         (NOON, "'@at 2027-07-01 08:00'", "2027-07-01T08:00:00+02:00"),
+        (NOON, "'@at 2027-07-01T08:00+0100'", "2027-07-01T09:00:00+02:00"),
         (NOON, "'@at 2027-07-01T08:00:00Z'", "2027-07-01T08:00:00Z"),
         ("2027-01-15T00:30:00+01:00", "'@at tomorrow 07:30'", "2027-01-16T07:30:00+01:00"),  # the 14th in UTC
         ("2027-03-27T23:00:00+01:00", "'@at 22:00'", "2027-03-28T22:00:00+02:00"),  # a day of 23 hours
@@ -88,7 +89,7 @@ def test_a_hint_points_out_that_a_job_without_a_zone_is_in_utc(at, agent, here):
         ("add x '@at 1960-01-31' -- true", "has passed"),
         ("add x '@at 25:00' -- true", '"25:00" is not a time. Try: '),
         ("add x '@at 22' -- true", '"22" is not a time. Try: '),
-        ("add x '@at 9999-12-31 23:59' --tz Asia/Tokyo -- true", "is not a time. Try: "),
+        ("add x '@at 2027-02-30 08:00' --tz Asia/Tokyo -- true", "is not a time. Try: "),
         ("add x '@at 22:00' --tz Berlin -- true", "unknown time zone 'Berlin'"),
         ("add '@at 22:00' -- true", "the name of the job comes first"),
         ("set x --schedule @at 22:00", "Try: meshcron set x --schedule '@at 22:00'"),

@@ -182,12 +182,18 @@ def test_an_empty_period_and_an_ephemeral_job_are_errors(cli, agent):
             for one in ("", "--again=1", "--as-of=1d")
             for other in ("--until=1d", "--dry-run", "--yes")
         ),
-        *("--only-failed", "--as-of=1d --only-failed", "--again=", "--as-of=", "--since=", "--as-of=x", "--since=x"),
-        "--as-of=9999-12-31T23:59-05:00",
+        *("--only-failed", "--as-of=1d --only-failed", "--again=", "--as-of=", "--since="),
     ],
 )
 def test_options_that_are_invalid_or_would_be_ignored_are_refused(cli, agent, options):
     assert (cli("run", "export", *options.split()).exit_code, agent.requests) == (2, [])
+
+
+@pytest.mark.parametrize("options", ["--as-of=x", "--since=2026-02-30", "--since=1d --until=25:00"])
+def test_an_invalid_time_starts_nothing(cli, agent, options):
+    result = cli("run", "export", *options.split())
+    assert (result.exit_code, "is not a time" in result.stderr) == (2, True)
+    assert [request.path for request in agent.requests] == ["/v1/jobs/export"]
 
 
 @pytest.mark.parametrize("here", ["Europe/Berlin"], indirect=True)

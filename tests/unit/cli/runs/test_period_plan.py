@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import date
+from datetime import UTC, date, datetime
 
 import pytest
 
@@ -17,6 +17,7 @@ START, TIMES = "/v1/jobs/export/run-as-of", "/v1/jobs/export/times"
 SINCE = ("run", "export", "--since", "2026-01-01", "--utc")
 GAPS = (*SINCE, "--only-failed", "--yes")
 NEW_YORK = {"schedule": "30 23 * * *", "timezone": "America/New_York"}
+WEDNESDAY = datetime(2026, 1, 7, 12, tzinfo=UTC)
 REPEAT = {"job": "load", "run_id": "2-c1", "only_failed": True}
 
 
@@ -69,7 +70,7 @@ def export(agent):
     ],
 )
 def test_a_day_is_a_date_or_the_latest_of_that_name(text, first, last):
-    assert days("--day", text, date(2026, 1, 7)) == (date(2026, 1, first), date(2026, 1, last))
+    assert days("--day", text, WEDNESDAY) == (date(2026, 1, first), date(2026, 1, last))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +78,7 @@ def test_a_day_is_a_date_or_the_latest_of_that_name(text, first, last):
 )
 def test_anything_else_is_not_a_day(text):
     with pytest.raises(Failure, match="--day"):
-        days("--day", text, date(2026, 1, 7))
+        days("--day", text, WEDNESDAY)
 
 
 def test_a_day_is_a_logical_date_in_the_jobs_zone(cli, agent):
@@ -194,24 +195,23 @@ def test_the_plan_says_if_records_will_be_pruned(cli, agent, runs, is_pruned):
     assert ('Older records of "export" will be pruned' in cli(*SINCE, "--dry-run").stdout) == is_pruned
 
 
-@pytest.mark.parametrize("option", ["--as-of", "--since"])
-@pytest.mark.parametrize(
-    ("typed", "warns"), [("2026-01-01T00:00", True), ("2026-01-01T00:00Z", False), ("1d", False), ("00:00", False)]
-)
-def test_run_names_the_jobs_zone_and_warns_if_a_typed_day_is_another_day_there(cli, agent, option, typed, warns):
+@pytest.mark.parametrize("period", ["--day 2026-01-01..2026-01-02", "--since 2026-01-01 --until 2026-01-02"])
+def test_the_days_of_a_period_are_whole_days_in_the_jobs_zone(cli, agent, period):
     agent.jobs["export"] |= NEW_YORK
-    result = cli("run", "export", option, typed, "--utc", *["--dry-run"] * (option == "--since"))
-    warning = f"""warning: {option} "{typed}" is on 2025-12-31 in the job's time zone, America/New_York;"""
+    result = cli("run", "export", *period.split(), "--utc", "--dry-run")
+    bounds = [request.query for request in agent.requests if request.path == TIMES]
+    assert bounds == [{"since": ["2026-01-01T05:00:00Z"], "until": ["2026-01-03T04:59:59Z"]}]
     assert "The job's time zone is America/New_York, where 2026-01-01 0" in result.output
-    assert (warning in result.stderr, result.stderr.count("warning")) == (warns, warns)
 
 
-def test_as_of_starts_no_run_if_its_day_begins_on_another_day_in_the_jobs_zone(cli, agent):
+@pytest.mark.parametrize(
+    ("typed", "sent"), [("2026-01-01", "2026-01-01T05:00:00Z"), ("2026-01-01 03:00", "2026-01-01T03:00:00Z")]
+)
+def test_as_of_reads_a_day_in_the_jobs_zone_and_a_time_of_day_as_history_prints_it(cli, agent, typed, sent):
     agent.jobs["export"] |= NEW_YORK
-    refused = cli("run", "export", "--as-of", "2026-01-01", "--utc")
-    assert (refused.exit_code, [request for request in agent.requests if request.path == START]) == (2, [])
-    assert "Try: --day 2026-01-01, or --as-of 2026-01-01T00:00-05:00" in refused.stderr
-    assert cli("run", "export", "--as-of", "2026-01-01T00:00-05:00", "--utc").exit_code == 0
+    result = cli("run", "export", "--as-of", typed, "--utc")
+    assert [request.body for request in agent.requests if request.path == START] == [{"time": sent}]
+    assert "The job's time zone is America/New_York, where 2026-01-01 0" in result.output
 
 
 @pytest.mark.parametrize("here", ["America/New_York"], indirect=True)

@@ -81,7 +81,7 @@ BAD: list[tuple[Any, object]] = [
     *[(fields.choice("a", "b"), bad) for bad in (None, 1, "", "A", "c", [], {}, "x" * 10**6)],
     *[(fields.duration, bad) for bad in (None, True, [], {}, "ten", "-1s", "1", "1x") if bad != "1"],
     *[(fields.duration, bad) for bad in (-1, 10**400, 1e300, "9999999h", "1s" * 100, "1e3s", "٣s")],
-    *[(fields.instant, bad) for bad in (None, 1, True, "tomorrow", "2030-01-01", "x" * 10**6)],
+    *[(fields.instant, bad) for bad in (None, 1, True, "tomorrow", "2030-02-30", "x" * 10**6)],
     *[(fields.email, bad) for bad in (None, 1, "john", "@", "a@b@c", "a b@c", "a@b;c@d", "a@b,", "a@b\r\nBcc: x@y")],
     *[(fields.account, bad) for bad in (None, 1, "a b", "a:b", "a/b", "-x", "a\n", "x" * 257, "\x00")],
     *[(fields.timezone, bad) for bad in (None, 1, "Europe Berlin", "../etc/passwd", "x" * 65)],
