@@ -178,7 +178,7 @@ API_WRITES = (
     ),
     Call("POST /v1/restore", [JOB]),
     Call("PUT /v1/backup/last", {"taken_at": "$now"}),
-    Call("POST /v1/apply", {"jobs": [JOB], "source": "$new"}),
+    Call("POST /v1/apply", {"jobs": [JOB], "source": "$new", "kept": []}),
     Call("POST /v1/apply", {"jobs": "$exported", "source": "all", "dry_run": True}, note="100 jobs"),
     Call("POST /v1/changes/$change/revert", {}),
     Call("POST /v1/import", {"crontab": "$crontab", "user": "", "agent": "machine-1", "timezone": "UTC"}),

@@ -89,10 +89,14 @@ class RestoreHandler(Handler):
             bodies.append(_without_ignored_text(body))
             if bodies[-1] is not body:
                 shortened.append(body)
-        jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies}, is_restore=True)
+        service, names = self.context.service, {str(body.get("name")) for body in bodies}
+        jobs = JobSet(service, "", names, is_restore=True)
         async for at, body in paced(enumerate(bodies)):
             jobs.add(at, body)
         jobs.reject_cycles()
+        await jobs.reject_revivals()
+        renamed = (attrs.job.name for attrs in service.all_job_attributes() if attrs.job.schedule_seed)
+        jobs.reject_twins(name for name in renamed if name not in names)  # a list may be one of several
         for error in jobs.errors:
             raise _invalid(error["index"], error["name"], error["field"], error["message"], error["hint"])
         return jobs, [quote(str(body["name"])) for body in shortened]

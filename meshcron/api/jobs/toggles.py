@@ -15,7 +15,7 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import JOB_EDIT
 from meshcron.containment import attempt
 from meshcron.domain.commands import JobResponse, JobView
-from meshcron.errors import MissingField
+from meshcron.errors import InvalidRequest, MissingField
 from meshcron.pacing import paced
 from meshcron.service.actions.delivery import wait_for_delivery
 from meshcron.service.actions.jobs import set_disabled
@@ -58,6 +58,8 @@ class ToggleManyHandler(Handler):
             if body.get(key) is None:
                 raise MissingField(key, 'send a body such as {"jobs": ["backup"], "disabled": true}')
         names = list(dict.fromkeys(fields.items(body["jobs"], "jobs", fields.name)))
+        if not names:
+            raise InvalidRequest("jobs", "is empty", "name at least one job")
         disabled = fields.flag(body["disabled"], "disabled")
         for name in names:
             self.ownership.check_visible(name)

@@ -9,6 +9,7 @@ from meshcron.domain.crontab_link import is_paused_by_crontab, link_of, take_ove
 from meshcron.domain.model import Job, Link
 from meshcron.errors import Conflict
 from meshcron.service.actions.jobs import Precondition, display_name, edit_job
+from meshcron.service.actions.refusals import refuse_unused_tag
 from meshcron.service.caller import Caller
 from meshcron.service.service import Service
 
@@ -61,11 +62,18 @@ async def pause_schedules(
     drain: bool = False,
     key: str = "",
 ) -> None:
-    """Pauses scheduled runs on the machines with `tag`, or everywhere. `until_us` 0 = until they are resumed."""
+    """Pauses scheduled runs on the machines with `tag`, or everywhere. `until_us` 0 = until they are resumed.
+
+    Raises InvalidRequest.
+    """
+    if tag:
+        refuse_unused_tag(service, tag)
     command = SetPaused(True, caller.actor, until_us, tag, display_name(service, caller), allow_new_jobs, drain)
     await service.write(bool, command, key)
 
 
 async def resume_schedules(service: Service, caller: Caller, *, tag: str = "", key: str = "") -> None:
-    """Ends the pause of the machines with `tag`, or that of the whole cluster."""
+    """Ends the pause of the machines with `tag`, or that of the whole cluster. Raises InvalidRequest."""
+    if tag and tag not in service.catalog.paused_parts and key not in service.catalog.calls:
+        refuse_unused_tag(service, tag)  # a pause can outlast its machines, and a repeated request its pause
     await service.write(bool, SetPaused(False, caller.actor, 0, tag, "", False), key)

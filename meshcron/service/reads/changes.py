@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Container
 from contextlib import suppress
 from typing import Annotated, Any, NamedTuple
 
@@ -95,6 +95,21 @@ def _renamed(job: Job, name: str, identity: Callable[[str], Identity]) -> Job:
     seed = job.schedule_seed or ("" if name == last else name)
     parents = tuple(dict.fromkeys(identity(parent).name for parent in job.parent_jobs))
     return replace(job, parent_jobs=parents, schedule_seed=seed)
+
+
+async def former_jobs(service: Service, names: Container[str]) -> dict[str, Job]:
+    """The job that last had each of these unused names, as far as the audit log shows."""
+    deleted, found = dict[Identity, Job | None](), dict[str, Job | None]()
+    async for step in steps(service):
+        if step.action == "delete":
+            deleted[step.job] = step.old
+        elif step.action != "rename":
+            continue
+        name = renamed_from(step.record.note) if step.action == "rename" else step.record.note.name
+        if name in names and name not in found:
+            view = service.job_by_uid(step.job.uid) if step.job.uid else None
+            found[name] = view.job if view else deleted.get(step.job)
+    return {name: job for name, job in found.items() if job}
 
 
 def obstacle(step: Step) -> str:

@@ -245,7 +245,7 @@ class RenamePage(Page):
 
     def _show(self, name: str, new_name: str, errors: dict[str, object]) -> None:
         service = self.context.service
-        children = service.jobs(service.job(fields.name(name, "name")).dependents)
-        in_files = [child.job.name for child in children if is_managed(child.job)]
+        view = service.job(fields.name(name, "name"))
+        in_files = [member.job.name for member in (view, *service.jobs(view.dependents)) if is_managed(member.job)]
         form = FormFields({"new_name": new_name}, errors)
         self.show_page("rename.html", f"Rename {name}", name=name, form=form, in_files=in_files)

@@ -36,7 +36,9 @@ def test_renaming_a_job_keeps_the_run_times_that_were_derived_from_its_name(agen
     cli("rm", "new", *data_dir)
     cli("apply", "-f", tmp_path / "jobs.yaml", *data_dir)
     assert times("new") == before
-    assert "comes from a file" in cli("rename", "new", "newer", *data_dir, code=2)
+    cli("rename", "new", "newer", *data_dir)
+    assert "does the same as newer" in cli("apply", "-f", tmp_path / "jobs.yaml", *data_dir, code=2)
+    assert times("newer") == before
 
 
 def test_renaming_a_job_does_not_break_its_current_run_its_tokens_or_its_child_jobs(agent, tmp_path):

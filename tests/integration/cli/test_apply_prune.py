@@ -99,9 +99,25 @@ def test_a_directory_that_has_become_a_link_keeps_its_jobs(cluster: Cluster, tmp
     assert cluster.names() == ["backup", "report", "tidy"]
 
 
-def test_a_rename_without_prune_names_the_job_that_stays(cluster: Cluster) -> None:
-    text = renamed_and_shortened(cluster.export())
-    assert "nightly does the same as backup" in cluster.apply(text)
+@pytest.mark.parametrize("is_owned", [False, True])
+def test_a_rename_without_prune_is_refused(cluster: Cluster, is_owned: bool) -> None:
+    text = renamed_and_shortened(exported := cluster.export())
+    if is_owned:
+        cluster.apply(exported)
+    for options in ((), ("--dry-run",)):
+        assert "nightly: name: does the same as backup" in cluster.apply(text, *options, code=2)
+    assert cluster.names() == ["backup", "report", "tidy"]
     assert cluster.apply(text, "--prune").count("without confirmation") == 1
-    assert "does the same" not in cluster.apply(text.replace("nightly", "daily"), *PRUNE)
+    cluster.apply(text.replace("nightly", "daily"), *PRUNE)
     assert cluster.names() == ["daily", "report"]
+
+
+def test_equal_jobs_are_accepted_in_one_apply_even_if_it_takes_several_requests(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshcron.cli.files.apply.SENT_JOBS_MAX", 1)
+    monkeypatch.setattr("meshcron.cli.files.apply.KEPT_MAX", 1)
+    jobs = [{"name": name, "schedule": "@daily", "command": "sync $MESHCRON_JOB"} for name in ("x", "y", "z")]
+    assert cluster.apply(json.dumps(jobs[:2])).endswith("2 created\n")
+    assert "z: name: does the same as y" in cluster.apply(json.dumps(jobs[::2]), code=2)
+    assert cluster.apply(json.dumps(jobs)).endswith("1 created, 2 unchanged\n")

@@ -51,8 +51,8 @@ def test_an_unchanged_job_gets_a_warning_only_if_it_cannot_run(apply: Apply) -> 
 
 
 @pytest.mark.parametrize("text", ["", "# later\n", "jobs: []\n"])
-def test_apply_warns_about_a_file_without_jobs(apply: Apply, text: str) -> None:
-    assert apply(text) == ["found no jobs in f.yaml, so there is nothing to apply"]
+def test_apply_refuses_a_file_without_jobs(cli: Cli, text: str) -> None:  # noqa: F811
+    assert "so there is nothing to apply" in cli("apply", "-", typed=text, code=2).stderr
 
 
 def test_apply_suggests_the_host_tag_if_a_job_with_the_pipe_to_field_names_no_machine(cli: Cli) -> None:  # noqa: F811

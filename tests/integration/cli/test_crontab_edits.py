@@ -197,7 +197,7 @@ def test_apply_refuses_an_export_that_undoes_a_take_over(machine, tmp_path):
     assert "the command runs twice" in machine.run("apply", str(file), code=2).output
     assert set(states(machine).values()) == {"disabled"}
     file.write_text(file.read_text().replace("meshcron.line", "note"))
-    assert "the command runs twice" in machine.run("apply", str(file), "--dry-run").output
+    assert "the command runs twice" in machine.run("apply", str(file), code=2).output
 
 
 @pytest.mark.parametrize(

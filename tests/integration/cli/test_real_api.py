@@ -226,7 +226,7 @@ def test_the_prune_option_of_apply_keeps_and_lists_jobs_that_were_created_in_oth
     file = tmp_path / "all.yaml"
     # The job that was applied with another `--source` is not mentioned.
     for name, source in (("p-imported", "dkron"), ("p-other", "other")):
-        file.write_text(f"name: {name}\nschedule: '@daily'\ncommand: x\n")
+        file.write_text(f"name: {name}\nschedule: '@daily'\ncommand: {name}\n")
         cli("apply", str(file), "--source", source)
     for name in ("p-added", "p-stays"):
         cli("add", name, "@manually", "--all", "--", "true")

@@ -23,14 +23,12 @@ def rename(agent, name):
     wait_for(lambda: [one["Name"] for one in agent.call("GET", "/v1/members")] == [name], "the new name")
 
 
-def test_members_reassign_points_jobs_and_pauses_to_another_machine(agent, cli):
+def test_members_reassign_points_jobs_to_another_machine(agent, cli):
     rename(agent, "tank")
     agent.add("bound", tags={"meshcron.host": "one:1", "role": "db"}, disabled=True)
     agent.add("needy", "echo one", tags={"meshcron.host": "one"}, needs=["one", "tank"])
     agent.add("other", "echo someone", tags={"role": "one"}, disabled=True)
     cli("tag", "tank", "role=db")
-    agent.call("POST", "/v1/pause", {"tag": "meshcron.host=one", "until": "2099-01-01T00:00:00Z"})
-    [pause] = agent.call("GET", "/v1/pause")["tags"]
     assert "tank is still a machine" in cli("members", "reassign", "tank", "tank", code=2).stderr
     assert "reassign one tank" in cli("members", "reassign", "tank", "one", code=2).stderr
     assert "meshcron members reassign one NEW_NAME" in cli("doctor", code=1).stdout
@@ -38,17 +36,14 @@ def test_members_reassign_points_jobs_and_pauses_to_another_machine(agent, cli):
 
     done = cli("members", "reassign", "one", "tank", "--json")
 
-    assert json.loads(done.stdout) == {"jobs": ["bound", "needy"], "pause": True}
+    assert json.loads(done.stdout) == {"jobs": ["bound", "needy"], "pause": False}
     assert done.stderr == 'warning: "one" still occurs in a command, URL or variable. Check these jobs: needy\n'
     assert [(job["tags"], job["needs"], job["disabled"]) for job in agent.call("GET", "/v1/jobs")] == [
         ({"meshcron.host": "tank:1", "role": "db"}, [], True),
         ({"meshcron.host": "tank"}, ["tank"], False),
         ({"role": "one"}, [], True),
     ]
-    [moved] = agent.call("GET", "/v1/pause")["tags"]
-    assert (moved["tag"], moved["until"]) == ("meshcron.host=tank", pause["until"])
     assert cli("members", "reassign", "one", "tank").stdout == "No job or pause refers to one.\n"
-    cli("resume", "--agent", "tank")
     cli("run", "bound", "--wait")
     cli("run", "needy", "--wait")
 

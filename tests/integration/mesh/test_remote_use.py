@@ -104,7 +104,7 @@ def test_each_agent_logs_its_own_failures_and_at_debug_level_its_successes(clust
 
 
 @pytest.mark.parametrize("name", NAMES[1:])
-def test_apply_warns_of_another_source_and_of_a_parent_on_several_machines(cluster, token, name):
+def test_apply_warns_of_a_parent_on_several_machines(cluster, token, name):
     def warnings(source, *jobs):
         done = cli(cluster[name], "apply", "-", "--source", source, stdin=json.dumps(jobs), MESHCRON_TOKEN=token)
         assert done.returncode == 0, done.stderr
@@ -113,7 +113,6 @@ def test_apply_warns_of_another_source_and_of_a_parent_on_several_machines(clust
     dump = {"name": f"dump-{name}", "schedule": "@manually", "command": "true"}
     upload = {"name": f"upload-{name}", "command": "true", "parent_jobs": [dump["name"]], "on_parent": True}
     assert "runs on none of them" in warnings("web", dump, upload)
-    assert 'replaces a job of the source "web"' in warnings("db", dump | {"command": "false"})
 
 
 def test_add_and_doctor_warn_of_a_parent_on_several_machines(cluster, token):

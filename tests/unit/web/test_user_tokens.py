@@ -9,6 +9,7 @@ from meshcron.api import routes as api
 from meshcron.api.access.session import Tickets
 from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import HOST_TAG, Job, Status
+from meshcron.formats.audit import Note, Record
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import only_own_jobs
 from meshcron.service.forwarder import VIA_HEADER
@@ -284,7 +285,7 @@ def applied(client, *jobs, **more):
 
 
 def test_the_files_of_an_admin_neither_delete_nor_adopt_nor_displace_the_jobs_of_a_user(anna, admin):
-    applied(anna, job("from-file"))
+    applied(anna, job("from-file", command="other"))
     imported(anna, "@daily cleanup\n", user="anna")
     own = names(anna)
     exported = [body for body in admin("GET", "/v1/export?all=true").json if body["name"] in own]
@@ -315,16 +316,37 @@ def test_an_old_export_neither_undoes_the_changes_of_a_user_nor_fails_for_them(a
     anna("PATCH", "/v1/jobs/mine", {"command": "edited"})
     anna("POST", "/v1/jobs/anna-cleanup/toggle")
     before = anna("GET", "/v1/export").json
-    changes = {change["name"]: change for change in applied(admin, *exported, job("new"))}
+    changes = {change["name"]: change for change in applied(admin, *exported, job("new", command="other"))}
     assert changes["mine"]["warnings"] == ["skipped, because it belongs to the user anna. Try: remove it from the file"]
     restored = admin("POST", "/v1/restore", saved)
     assert restored.headers["X-Meshcron-Warning"] == "anna-cleanup, bens, mine: skipped the jobs of users"
     assert (changes["new"]["action"], anna("GET", "/v1/export").json) == ("create", before)
 
 
+@pytest.mark.parametrize("actions", [["delete"], ["rename"], ["rename", "delete"]])
+def test_an_old_export_does_not_bring_back_a_job_that_a_user_has_deleted_or_renamed(anna, admin, cluster, actions):
+    exported, name = admin("GET", "/v1/export?name=mine").json, "mine"
+    for action in actions:
+        old = cluster.views[name].job
+        if action == "rename":
+            anna("POST", "/v1/jobs/mine/rename", {"new_name": (name := "renamed")})
+        else:
+            anna("DELETE", f"/v1/jobs/{name}")
+        note = Note("anna@::1", cluster.wall_us, f"job.{action}", name, "from mine" * (action == "rename"))
+        cluster.audited.append(Record(cluster.index, note, old if action == "delete" else None))
+    for path, body in (("apply", {"jobs": exported, "source": "files"}), ("restore", exported)):
+        assert "name: was a job of the user anna" in admin("POST", f"/v1/{path}", body).error["message"]
+    assert anna("POST", "/v1/apply", {"jobs": exported}).status == 200
+
+
+def test_a_user_cannot_black_out_all_times_of_a_job(anna):
+    edit = {"schedule": "@daily", "blackout": ["23:00-01:00"]}
+    assert anna("PATCH", "/v1/jobs/mine", edit).error["field"] == "blackout"
+
+
 def test_a_job_from_the_file_of_an_admin_stays_in_that_file(anna, admin):
-    applied(admin, job("managed", **ANNAS))
-    applied(anna, job("from-file"), job("kept"))
+    applied(admin, job("managed", command="other", **ANNAS))
+    applied(anna, job("from-file", command="first"), job("kept", command="second"))
     assert names(anna, "/v1/export?source=files") == ["from-file", "kept"]
     applied(anna, prune=["managed", "roots", "from-file", "mine"])
     assert (names(anna), names(admin, "/v1/export?source=files")) == (["kept", "mine"], ["managed"])

@@ -43,7 +43,7 @@ REFUSED = [
 ACCEPTED = [
     ("POST pause", None),
     ("POST pause", {"reason": "upgrade", "on": True}),
-    ("POST pause", {"job": "", "tags": {}, "jobs": None}),
+    ("POST pause", {"job": "", "tags": {}}),
     ("POST pause?jobs=a", {"jobs": ["a"], "name": "upgrade"}),
     ("POST pause", {"jobs": [], "tag": "role=web"}),
     ("POST jobs/a", {"name": "a", "schedule": "@daily", "tags": {"role": "web"}}),
@@ -84,7 +84,9 @@ def test_other_requests_succeed_without_a_warning(send, line, body):
         ("", {"jobs": []}, "jobs"),
         ("", {"jobs": ""}, "jobs"),
         ("", {"jobs": [], "tag": ""}, "jobs"),
-        ("", {"jobs": None, "tag": ""}, "tag"),
+        ("", {"jobs": None}, "jobs"),
+        ("", {"tag": None}, "tag"),
+        ("local/", {"jobs": None}, "jobs"),
         ("local/", {"jobs": []}, "jobs"),
     ],
 )

@@ -82,7 +82,7 @@ def test_apply_prunes_only_the_jobs_that_its_source_owns(admin: Client, cluster:
 @pytest.mark.parametrize("command", ["x", "changed"])
 @pytest.mark.parametrize(
     ("first", "second", "owner"),
-    [("", "a", "a"), ("crontab", "a", "a"), ("rollback", "a", "a"), ("a", "b", "a"), ("", "rollback", "")],
+    [("", "a", "a"), ("crontab", "a", "a"), ("rollback", "a", "a"), ("", "rollback", "")],
 )
 def test_files_adopt_a_job_that_no_other_files_own(
     admin: Client, first: str, second: str, owner: str, command: str
@@ -208,23 +208,12 @@ def test_applying_a_job_file_does_not_resume_a_paused_job(admin, cluster):
 
 
 @pytest.mark.parametrize(
-    ("first", "second", "command", "warns"),
-    [
-        ("a", "b", "y", True),
-        ("a", "a", "y", False),
-        ("a", "b", "x", False),
-        ("a", "", "y", False),
-        ("", "b", "y", False),
-        ("dkron", "b", "y", False),
-    ],
+    ("first", "second", "command", "owner"),
+    [("a", "a", "y", "a"), ("a", "b", "x", "a"), ("a", "", "y", "a"), ("", "b", "y", "b"), ("dkron", "b", "y", "b")],
 )
-def test_changing_a_job_of_another_source_gives_a_warning(
-    admin: Client, first: str, second: str, command: str, warns: bool
+def test_a_source_may_repeat_any_job_and_change_those_of_no_other_files(
+    admin: Client, first: str, second: str, command: str, owner: str
 ) -> None:
     applied(admin, BACKUP, source=first)
-    job = BACKUP | {"command": command}
-    for dry_run in (True, False):
-        [change] = admin("POST", "/v1/apply", {"jobs": [job], "source": second, "dry_run": dry_run}).json["changes"]
-        texts = [one.partition(",")[0] for one in change.get("warnings", ())]
-        assert texts == ['this replaces a job of the source "a"'] * warns
-    assert admin("GET", "/v1/export").json == [job]
+    applied(admin, job := BACKUP | {"command": command}, source=second)
+    assert admin("GET", f"/v1/export?source={owner}").json == [job]

@@ -134,7 +134,7 @@ def take_agent2_offline(cluster: FakeCluster) -> None:
         ("POST", "pause", {"jobs": ["backup"]}, [KEEPS_RUNNING]),
         ("POST", "pause", None, [KEEPS_RUNNING]),
         ("POST", "pause", {"tag": "role=web"}, [KEEPS_RUNNING]),
-        ("POST", "pause", {"tag": "role=db"}, None),
+        ("POST", "pause", {"tag": "meshcron.host=agent1"}, None),
         ("POST", "unpause", None, [KEEPS_SETTINGS]),
         ("POST", "jobs", {"name": "other", "schedule": "@daily", "command": "x"}, None),
     ],

@@ -37,7 +37,7 @@ def test_only_the_named_jobs_in_the_other_state_are_written(admin, cluster):
         ({"jobs": ["a"]}, 400),
         ({"disabled": True}, 400),
         ({"jobs": ["a"], "disabled": "no"}, 400),
-        ({"jobs": [], "disabled": True}, 200),
+        ({"jobs": [], "disabled": True}, 400),
     ],
 )
 def test_a_wrong_or_empty_request_changes_nothing(admin, cluster, body, status):

@@ -47,6 +47,7 @@ def test_the_resume_hint_names_the_machine_that_was_paused(cli: Any, agent: Any,
 def test_machines_are_paused_and_resumed_by_tag(cli: Any, agent: Any) -> None:
     """After resuming, the CLI lists the remaining pauses so that they are not forgotten."""
     one = {"tag": "role=web", "until": None, "by": "anna"}
+    agent.members = [make_member("web1") | {"Tags": {"role": "web"}}]
     agent.will_respond("GET", "/v1/pause", Reply(200, NO_PAUSES | {"tags": [one]}))
     agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES | {"tags": [one]}))
     agent.will_respond("POST", "/v1/unpause", Reply(200, NO_PAUSES | {"jobs": [{"job": "a", "until": None, "by": ""}]}))
@@ -86,10 +87,13 @@ def test_ls_and_show_mark_a_paused_job(cli: Any, agent: Any) -> None:
     assert "resumed manually" in cli("show", "c").stdout
 
 
-def test_pausing_a_tag_that_no_machine_has_causes_a_warning(cli, agent):
-    """After an unnoticed typo in the tag, jobs would keep running during the maintenance."""
-    agent.will_respond("POST", "/v1/pause", Reply(200, NO_PAUSES))
-    assert "no machine has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
+@pytest.mark.parametrize("command", ["pause", "resume"])
+def test_no_tag_is_paused_or_resumed_if_one_matches_no_machine(cli, agent, command):
+    pauses(agent, ["role=web"], [])
+    result = cli(command, "--tag", "role=web", "--tag", "zone=esat")
+    assert (result.exit_code, result.stdout) == (3, "")
+    assert "no machine has zone=esat" in result.stderr
+    assert all(request.method == "GET" for request in agent.requests)
 
 
 @pytest.mark.parametrize("args", [("wbe1",), ("WEB1",), ("web1 ",), ("wbe1", "--json")])
@@ -124,7 +128,7 @@ def test_the_resume_command_fails_if_its_argument_matches_no_pause_or_machine(cl
     result = cli("resume", *argv)
     assert result.exit_code == 3
     assert "Resumed" not in result.stdout
-    assert "no pause or machine matches" in result.stderr
+    assert "no machine" in result.stderr
 
 
 @pytest.mark.parametrize(
