@@ -26,6 +26,9 @@ job failing second=40 on=web1
 23:58:50 power_cut 50 web2
 23:59:30 fail failing
 00:00:05 slow retried 70
+00:01:50 misplace each
+00:01:51 rename_in_file child
+00:01:52 pause_machines 5 role=db
 """
 
 
@@ -65,7 +68,10 @@ def found(record):
 )
 def test_the_check_notices_that_an_option_was_ignored(job, options, rule):
     wanted = parse(f"job {job} {options}").jobs[job]
-    requests = [replace(one, options=one.options | wanted) if one.job == job else one for one in correct().requests]
+    requests = [
+        replace(request, options=request.options | wanted) if request.options and request.job == job else request
+        for request in correct().requests
+    ]
     assert (rule, job) in found(replace(correct(), requests=requests))
 
 
@@ -96,3 +102,11 @@ def test_the_check_notices_a_failed_job_that_needs_no_attention():
 def test_the_check_notices_a_job_that_needs_attention_after_it_has_recovered():
     last = [replace(one, needs_attention=True) for one in correct().statuses if one.job == "failing"][-1]
     assert found(replace(correct(), statuses=[*correct().statuses, last])) == {("red", "failing")}
+
+
+@pytest.mark.parametrize(
+    ("action", "subject"), [("misplace", "each"), ("rename_in_file", "child"), ("pause_machines", "role=db")]
+)
+def test_a_mistake_that_the_cluster_accepts_is_noticed(action, subject):
+    requests = [replace(request, error="") if request.action == action else request for request in correct().requests]
+    assert found(replace(correct(), requests=requests)) == {("accepted", subject)}

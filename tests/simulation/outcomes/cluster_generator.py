@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from random import Random
 
 from meshcron.domain.job_fields import ALL_FIELDS, MONITOR_KEYS, default_of
@@ -31,6 +32,23 @@ from tests.simulation.outcomes.story import Options, Step, Story, Time, names_in
 
 
 def cluster_story(seed: int) -> Story:
+    story = _story(seed)
+    steps = (*story.steps, *_mistakes(seeded_rng(seed, "mistakes"), story))
+    return replace(story, steps=tuple(sorted(steps, key=lambda step: step.at)))
+
+
+def _mistakes(rng: Random, story: Story) -> Iterator[Step]:
+    """Yield requests that must be refused. They concern only jobs that run throughout the story."""
+    if {"tag", "delete", "disable"} & {step.action for step in story.steps}:
+        return
+    if all(options["role"] != "db" for options in story.machines.values()):
+        yield Step(rng.randrange(PERIODS * PERIOD), "pause_machines", (PERIOD, "role=db"))
+    for job, options in story.jobs.items():
+        if not options.keys() & {"disabled", "ephemeral", "executor"}:
+            yield Step(rng.randrange(PERIODS * PERIOD), rng.choice(("misplace", "rename_in_file")), (job,))
+
+
+def _story(seed: int) -> Story:
     rng = seeded_rng(seed, "story")
     if seed % ROOM_EVERY == 7:
         return _Generator(rng, _room(rng)).story()

@@ -29,6 +29,8 @@ RULES = {
     "red": "needs attention without a reason",
     "false alert": "caused an alert without a reason",
     "error": "could not be changed or started, although the cluster had a leader",
+    "accepted": "was changed by a request that stops or doubles work unasked, or selects nothing",
+    "refused": "could not be paused, although it has a machine",
     # The simulation
     "busy loop": "never became idle",
     "invariant": "broke an invariant of the simulator",

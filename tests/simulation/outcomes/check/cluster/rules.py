@@ -9,6 +9,7 @@ from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.overdue import check_overdue
 from tests.simulation.outcomes.check.cluster.overlaps import check_overlaps
 from tests.simulation.outcomes.check.cluster.problems import Problems
+from tests.simulation.outcomes.check.cluster.refusals import check_refusals
 from tests.simulation.outcomes.check.cluster.reports import JobReport
 from tests.simulation.outcomes.check.cluster.starts import Starts
 from tests.simulation.outcomes.check.cluster.streaks import check_streaks
@@ -31,6 +32,7 @@ def judge_cluster(record: Record, assumption: Assumption) -> Verdict:
     waits = Waits(tasks, fleet)
     Starts(record, waits, verdict).check()
     check_overlaps(waits, verdict)
+    check_refusals(record, fleet, verdict)
     problems = list(Problems(record, waits, verdict).find())
     for job in jobs:
         report = JobReport(job, problems, record, waits, verdict)
