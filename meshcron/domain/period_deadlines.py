@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from meshcron.domain.constants import DAY_US, DEFAULT_START_DEADLINE_US
-from meshcron.domain.model import Job, has_tags, without_counts
+from meshcron.domain.health import is_per_machine
+from meshcron.domain.model import Job, has_tags, lowest_count, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 
 PERIOD_DAYS = {"@daily": 1, "@weekly": 7, "@monthly": 31, "@yearly": 366, "@annually": 366}
@@ -25,12 +26,18 @@ def period_us(schedule: str) -> int:
 
 
 def new_deadline_us(job: Job, machines: Sequence[Machine]) -> int:
-    """The deadline of a new job. If one of its machines is a server, a missed run is still reported after an hour."""
+    """The deadline of a new job: its period, if a run needs a machine that is sometimes offline.
+
+    A job with a choice of machines needs none if it has enough servers, so its missed run is reported after an hour.
+    """
     if job.reboots or job.is_monitor or job.catch_up == "skip":
         return DEFAULT_START_DEADLINE_US
     wanted = without_counts(job.tags)
-    sleeps = {is_sometimes_offline(facts) for tags, facts in machines if has_tags(wanted, tags, facts)}
-    return (sleeps == {True} and period_us(job.schedule)) or DEFAULT_START_DEADLINE_US
+    sleeps = [is_sometimes_offline(facts) for tags, facts in machines if has_tags(wanted, tags, facts)]
+    has_enough_servers = not is_per_machine(job) and sleeps.count(False) >= (lowest_count(job.tags) or 1)
+    if has_enough_servers or not any(sleeps):
+        return DEFAULT_START_DEADLINE_US
+    return period_us(job.schedule) or DEFAULT_START_DEADLINE_US
 
 
 def edited_deadline_us(old: Job, job: Job, machines: Sequence[Machine]) -> int:

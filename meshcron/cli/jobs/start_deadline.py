@@ -13,7 +13,7 @@ from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.period_deadlines import Machine, edited_deadline_us, new_deadline_us, period_us
 from meshcron.text import durations
 
-DECIDING_KEYS = frozenset({"schedule", "tags", "reboots", "catch_up", "executor"})
+DECIDING_KEYS = frozenset({"schedule", "tags", "reboots", "catch_up", "executor", "container", "on_parent"})
 """The fields on which the choice depends."""
 
 

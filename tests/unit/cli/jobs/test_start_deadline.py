@@ -17,8 +17,9 @@ SLEEPS = {"meshcron.os": "linux", SOMETIMES_OFFLINE: "true"}
 def sent_deadline(cli, agent):
     """Runs a command line, and returns the deadline in its request. The machine `one` is a server."""
     agent.members[0]["facts"] |= {"meshcron.host": "one"}
+    agent.members[0]["Tags"] |= {"os": "debian"}
     agent.members += [
-        make_member("desktop", Tags={"room": "lab"}, facts=SLEEPS | {"meshcron.host": "desktop"}),
+        make_member("desktop", Tags={"room": "lab", "os": "debian"}, facts=SLEEPS | {"meshcron.host": "desktop"}),
         make_member("gone", Tags={"room": "lab"}, Status=LEFT),
     ]
 
@@ -47,11 +48,17 @@ def sent_deadline(cli, agent):
         ("@daily --on desktop --reboots", None),
         ("@daily --on desktop --catch-up skip", None),
         ("@daily --on one --needs desktop", None),
-        ("@daily --all", None),
+        ("@daily --all", "24h"),
+        ("@daily --tag os=debian", "24h"),
+        ("@daily --tag os=debian:2", "24h"),
+        ("@daily --tag os=debian --one", None),
+        ("@daily --parent first --on-parent", None),
+        ("@daily --on one", None),
+        ("'0 18 * * *' --all", None),
         ("@daily --on unknown", None),
     ],
 )
-def test_add_sends_the_period_only_if_all_machines_are_sometimes_offline(sent_deadline, args, deadline):
+def test_add_sends_the_period_only_if_a_run_needs_a_machine_that_is_sometimes_offline(sent_deadline, args, deadline):
     assert sent_deadline(f"add a {args} -- true") == deadline
 
 
@@ -64,6 +71,7 @@ def test_add_sends_the_period_only_if_all_machines_are_sometimes_offline(sent_de
         ("desktop", "24h0m0s", "--reboots", "1h"),
         ("desktop", "24h0m0s", "--schedule '0 18 * * *' --start-deadline 24h", "24h"),
         ("desktop", "24h0m0s", "--tag room=lab", None),
+        ("desktop", "24h0m0s", "--all", None),
         ("desktop", "12h0m0s", "--schedule @weekly", None),
         ("desktop", "1h0m0s", "--schedule @weekly", None),
         ("one", "24h0m0s", "--schedule '0 18 * * *'", None),
