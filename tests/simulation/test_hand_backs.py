@@ -92,6 +92,17 @@ def test_a_run_waits_for_its_agent_to_restart_if_it_cannot_move_to_another_machi
     assert (world.starts[execution.id], world.happened["handed back"]) == (1, 0)
 
 
+def test_the_part_of_a_stopping_agent_moves_to_the_machine_that_a_run_does_not_use():
+    world = cluster(2)
+    uid = put(world, "tick", "*/10 * * * * *", tags={"role": "web:2"})
+    host, execution = holder(world)
+    stop(world, host)
+    world.run_for(5)
+    records = sorted((run.agent, run.status) for run in runs_of(world, uid) if run.run_id == execution.run_id)
+    assert records == [(other.name, Status.SUCCESS) for other in world.hosts if other is not host]
+    at_end(world)
+
+
 def test_a_run_stays_with_a_restarting_agent_if_no_other_machine_can_take_it():
     world = cluster(4, ("web", "web", "db"))
     put(world, "tick", "*/10 * * * * *", tags={"role": "web:1"})

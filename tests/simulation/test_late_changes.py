@@ -5,10 +5,13 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Status
-from meshcron.domain.reasons import NO_MATCH, OVERLAP
-from tests.simulation.scenes import at_end, led
+from meshcron.domain.reasons import NO_MATCH, OVERLAP, Reason, reason_of
+from meshcron.formats import messages
+from meshcron.service.health.status import Statuses
+from meshcron.text.times import instant_text
+from tests.simulation.scenes import START_BY_S, at_end, led
 from tests.simulation.standalone_scenes import Site, every
 
 pytestmark = pytest.mark.usefixtures("prompt_recoveries")
@@ -53,6 +56,72 @@ def test_a_run_does_not_move_if_its_job_is_stopped_before_the_paused_machine_res
     site.edit(uid, **change)
     site.heal(8)
     assert (site.starts, [record.status for record in site.records(uid)]) == ([], [Status.SKIPPED])
+
+
+def dispatched_to_two(workers: int) -> tuple[Site, int, list[str], list[str]]:
+    """A job for two workers, whose run was sent. Returns its uid, and the names of the chosen and the other workers."""
+    site = Site(workers=workers)
+    site.run_to(1, of=20)
+    uid = site.add(schedule=every(20), standalone=False, tags={"role": "worker:2"})
+    site.run_to(-2, of=20)
+    chosen = sorted(record.agent for record in site.records(uid))
+    return site, uid, chosen, sorted(worker.name for worker in site.workers if worker.name not in chosen)
+
+
+def pause_machines(site: Site, names: list[str]) -> None:
+    for name in names:
+        site.world.ask(commands.SetPaused(True, tag=f"at={name.removeprefix('host')}"))
+
+
+@pytest.mark.parametrize(("workers", "paused", "skipped"), [(3, 1, 0), (4, 2, 0), (3, 2, 1), (2, 1, 1)])
+def test_a_run_for_two_machines_replaces_each_paused_one_with_a_machine_of_its_own(workers, paused, skipped):
+    site, uid, chosen, others = dispatched_to_two(workers)
+    pause_machines(site, chosen[:paused])
+    site.run(5)
+    assert sorted(start.machine for start in site.starts) == sorted(chosen[paused:] + others)
+    assert sum(record.status is Status.SKIPPED for record in site.records(uid)) == skipped
+    at_end(site.world)
+
+
+@pytest.mark.parametrize("workers", [2, 3])
+def test_a_run_that_is_handed_back_late_avoids_the_machine_that_has_finished_it(workers):
+    site, uid, (finished, paused), others = dispatched_to_two(workers)
+    site.world.hold = lambda source, _target, message: (
+        source.name == paused and isinstance(message, messages.Result | messages.StopAck)
+    )
+    pause_machines(site, [paused])
+    site.run(4)
+    assert [record.agent for record in site.records(uid) if record.status is Status.SUCCESS] == [finished]
+    site.world.hold = None
+    site.world.release()
+    site.run(3)
+    assert [start.machine for start in site.starts] == [finished, *others]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_only_run", "reason"),
+    [
+        ({"paused_until": INDEFINITE_US}, True, Reason.PAUSED),
+        ({"paused_until": INDEFINITE_US}, False, Reason.PAUSED),
+        ({"disabled": True}, True, Reason.STOPPED),
+    ],
+)
+def test_a_cancelled_order_keeps_its_reason_if_its_machine_returns_after_the_loss(change, is_only_run, reason):
+    site = Site()
+    tick = site.run_to(1, of=20) + 19
+    schedule = f"@at {instant_text(tick * SECOND_US)}" if is_only_run else every(20)
+    uid = site.add(schedule=schedule, standalone=False)
+    site.run_to(-1.5, of=20)
+    site.worker.crash()
+    site.edit(uid, **change)
+    site.run(START_BY_S + 5)
+    assert site.records(uid)[0].status is Status.LOST
+    site.worker.start()
+    site.run(5)
+    state, record = site.voter.agent.state, site.records(uid)[0]
+    assert (site.starts, record.status, reason_of(record.reason)) == ([], Status.SKIPPED, reason)
+    status = Statuses(state, [], site.world.true_wall_us).of(state.jobs[uid])
+    assert status.needs_attention == (is_only_run and reason is Reason.PAUSED)
 
 
 def retry_at_the_next_run(lasts: float, **more: object) -> tuple[Site, int, int]:

@@ -89,16 +89,16 @@ def _is_paused(waits: Waits, duty: Duty) -> bool:
 def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
     """A pause found the run stranded. Or it had a choice of machines, and its own was paused in the last seconds.
 
-    The run of a job for one machine moves, unless no other machine is certainly available.
+    The run moves, unless too few other machines are certainly available.
     """
     fleet, job = waits.fleet, duty.task.job
     if not job.has("at") and _is_paused_while_stranded(waits, duty):
         return True
     machines = duty.task.candidates(fleet, duty.due) * bool(duty.task.count)
-    if duty.task.count == 1 and not job.has_conditions:
+    if duty.task.count and not job.has_conditions:
         is_calm = not any(touches_any(duty.due, fleet.silences(machine)) for machine in machines)
         unpaused = (machine for machine in machines if not touches_any(duty.due, fleet.paused(machine)))
-        if is_calm and any(job.matches(machine, duty.due) for machine in unpaused):
+        if is_calm and sum(job.matches(machine, duty.due) for machine in unpaused) > len(duty.task.legs):
             return False
     requests = [moment(span.start) for one in machines for span in waits.fleet.paused(one)]
     return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
