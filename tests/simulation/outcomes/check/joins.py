@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import product
 from operator import attrgetter
 
+from tests.simulation.outcomes.check.removed_parents import removal_of
 from tests.simulation.outcomes.check.rounds import rounds_of
 from tests.simulation.outcomes.check.runs import Run
 from tests.simulation.outcomes.check.stand_ins import Assumption, next_forbidden_time
@@ -18,6 +19,7 @@ from tests.simulation.outcomes.story import parents_of, scheduled_times
 class Joins:
     def __init__(self, child: str, timeline: Timeline, runs: list[Run], assumption: Assumption) -> None:
         self._child, self._timeline, self._assumption = child, timeline, assumption
+        runs = removal_of(timeline, child).before(runs)
         self._child_runs = [one for one in runs if one.job == child and one.parent]
         self._parents = parents_of(timeline.options(child))
         successes = [one for one in runs if one.job in self._parents and one.has_succeeded]
@@ -53,8 +55,15 @@ class Joins:
         """Whether each set of successes that can have started a run includes one that a newer run had replaced."""
         return all(
             any(self._is_outdated(result, self._first_complete(results), run.parent.ended) for result in results)
+            or any(self._overtakes_repeat(run, result) for result in results)
             for results in self.combinations(run)
         )
+
+    def _overtakes_repeat(self, run: Run, result: Run) -> bool:
+        """Whether a repeat has started the child, while a requested repeat of another parent's result had not ended."""
+        repeats = [repeat for repeat in self._repeats if (repeat.job, repeat.time) == (result.job, result.time)]
+        is_pending = any(repeat.request.at < run.parent.ended and run.began < repeat.ended for repeat in repeats)
+        return is_pending and run.parent.origin == "repeat" and result is not run.parent
 
     def _first_complete(self, results: tuple[Run, ...]) -> float:
         """Return the earliest moment at which the round of some successes can have been complete."""

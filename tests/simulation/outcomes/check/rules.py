@@ -6,6 +6,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from tests.simulation.outcomes.check.excuses import excuse_of
+from tests.simulation.outcomes.check.removed_parents import removal_of
 from tests.simulation.outcomes.check.reports import Reports
 from tests.simulation.outcomes.check.runs import Run
 from tests.simulation.outcomes.check.stand_ins import Assumption
@@ -113,7 +114,7 @@ class _Check:
         }
         if found != {(text, text[:10])}:
             self._violate("date", run)
-        elif run.parent and len(self._work.parents(run.job)) > 1:
+        elif run.parent and len(self._work.parents(run.job)) > 1 and run.began < removal_of(self._timeline, run.job).at:
             self._check_round(run)
         elif not any(run in one.runs and self._is_time_of(run, one) for one in self._work.tasks):
             self._violate("date", run)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.simulation.outcomes.check.joins import Joins
+from tests.simulation.outcomes.check.removed_parents import removal_of
 from tests.simulation.outcomes.check.runs import Run, runs_of
 from tests.simulation.outcomes.check.stand_ins import Assumption
 from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment, touches_any
@@ -107,6 +108,9 @@ class Work:
             yield from self._one_shot(job)
         if parents:
             yield from self._rounds(job) if parents[1:] else self._after(job, parents[0])
+        for result, due in removal_of(self.timeline, job).triggers(self.runs):
+            runs = [run for run in self.runs_of(job) if run.parent is result]
+            yield Task(job, result.time, "child", result.origin, Span(due, self.timeline.noticed(due)), runs)
 
     def _requested(self, job: str) -> Iterator[Task]:
         for request in self.timeline.requests:

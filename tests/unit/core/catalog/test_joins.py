@@ -4,14 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import DecideAgain
+from meshcron.core.catalog.removed_parents import UNUSED_ARRIVALS_MAX
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes
 from meshcron.core.leader.scheduling.pairing import RUNS_MAX
-from meshcron.domain.run_variables import LOGICAL_TIME
+from meshcron.domain.run_variables import LOGICAL_TIME, time_variable
 from meshcron.formats import entries
 from meshcron.formats.pending_rows import row_of
 from meshcron.text.values import NAME_BYTES_MAX
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.lost_parents import RECOVERED
+from tests.unit.core.disk import second
 
 
 def family(parents="ab"):
@@ -58,6 +60,22 @@ def test_a_child_waits_for_both_parents_in_each_round():
     assert started(book) == [time_of(1)]
     finish(book, "a", 2)
     assert started(book) == [time_of(1), time_of(2)]
+    assert book.state.joins[book.uid("child")].runs == ()
+
+
+def test_repeats_that_end_together_leave_no_result_for_a_later_start():
+    book = family()
+    env = {LOGICAL_TIME: time_of(1)} | time_variable(second(60))
+
+    def repeat(name, at):
+        [execution] = book.launch(at, name, env=env).opened
+        book.end(execution, at=at + 1)
+
+    repeat("a", 70)
+    assert started(book) == []
+    repeat("b", 80)
+    repeat("a", 82)
+    assert started(book) == [time_of(1)]
     assert book.state.joins[book.uid("child")].runs == ()
 
 
@@ -167,4 +185,5 @@ def test_the_most_unused_runs_and_the_arrivals_of_300_parents_fit_into_a_message
     book.apply(book.pairing())
     join = book.state.joins[book.uid("child")]
     largest = replace(join, runs=join.runs * RUNS_MAX, arrivals=join.arrivals * 300)
+    largest = replace(largest, unused_arrivals=join.arrivals * UNUSED_ARRIVALS_MAX)
     assert json_bytes(row_of(largest)) <= MESSAGE_ITEMS_BYTES
