@@ -9,8 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import AWAITS_AGENT
-from meshcron.formats.pending import Join, Progress, Round, WaitingRun
+from meshcron.formats.pending import Join, LateResult, Progress, Round, WaitingRun
 from meshcron.formats.pending_rows import row_of, value_of
+from meshcron.formats.rows import PendingRow
+from tests.unit.core.book import Book
 
 RUN = WaitingRun(
     key="away|e1", kind="away", uid=7, run_id="7-0-60", trigger="catch_up", scheduled_wall_us=60, due_cluster_us=50
@@ -52,6 +54,26 @@ def test_a_waiting_run_with_any_combination_of_fields_round_trips(reason):
 )
 def test_pending_scheduling_state_is_unchanged_after_conversion_to_a_row_and_back(value):
     assert value_of(row_of(value)) == value
+
+
+def test_a_stored_join_has_its_unused_arrivals():
+    run = '{"key":"child|7-c1","kind":"child","uid":7,"run_id":"7-c1","trigger":"parent","scheduled_wall_us":61,'
+    arrival = (
+        f'{{"parent_run":[5,"",60,61,"schedule"],"run":{run}"due_cluster_us":9}},"age_us":0,"is_after_edit":true}}'
+    )
+    text = f'{{"uid":7,"parents":[],"unused_arrivals":[{arrival}]}}'
+    join = value_of(PendingRow("join|7", 7, "join", "", 0, "", 0, 0, "", text))
+    [unused] = join.unused_arrivals
+    assert (unused.parent_run.identity, unused.run.run_id, unused.is_after_edit) == ((5, 60, 61), "7-c1", True)
+    assert value_of(row_of(join)) == join
+
+
+def test_a_lost_execution_is_stored_with_the_reason_of_its_stop():
+    book = Book()
+    book.put()
+    [lost] = book.launch(60).opened
+    late = LateResult(lost, is_counted=True, stop_reason="paused")
+    assert (row_of(late).trigger, value_of(row_of(late))) == ("paused", late)
 
 
 def test_a_waiting_run_is_stored_in_the_shortest_row_format():
