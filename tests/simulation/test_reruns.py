@@ -8,7 +8,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
-from tests.simulation.scenes import START_BY_S, led, put
+from tests.simulation.scenes import START_BY_S, put
 from tests.simulation.standalone_scenes import WORKERS, Site
 
 LOST = ("host1", 1, Status.LOST)
@@ -43,6 +43,20 @@ def attempts_after_loss(site, uid):
     return attempts(site, uid)
 
 
+def return_without_heartbeats(site):
+    """Switch the worker off and on, and run until it sends its first report. Its heartbeats are held back."""
+    reports = []
+
+    def is_held(source, _target, message):
+        if isinstance(message, messages.Result):
+            reports.append(message)
+        return source is site.worker and isinstance(message, messages.Heartbeat | messages.Pulse)
+
+    site.world.hold = is_held
+    site.power_cycle(20)
+    assert site.world.run_until(lambda: bool(reports), 5)
+
+
 @pytest.mark.parametrize("more", [{}, {"lock": "db", "concurrency": "forbid"}, {"needs": ("host0",)}])
 def test_the_rerun_moves_to_an_online_machine(more):
     site = pool(2)
@@ -72,17 +86,25 @@ def test_the_rerun_of_a_job_for_all_machines_stays():
     assert attempts_after_loss(site, start(site, tags=WORKERS)) == [LOST, SKIPPED, ("host2", 1, Status.SUCCESS)]
 
 
-def test_the_rerun_stays_on_a_machine_that_is_back():
+@pytest.mark.parametrize("heartbeat_delay", [0, 1.5])
+@pytest.mark.parametrize("more", [{}, {"tags": {"at": "1"}}])
+def test_the_rerun_stays_on_a_machine_that_is_back(heartbeat_delay, more):
     site = pool(2)
-    uid = start(site)
-    # If its report overtakes its first heartbeat, the machine still counts as failed.
-    site.world.hold = lambda _source, _target, message: isinstance(message, messages.Result)
-    site.power_cycle(20)
-    assert site.world.run_until(lambda: site.worker.node_id not in led(site.world).agent.ring.failed, 5)
+    uid = start(site, **more)
+    return_without_heartbeats(site)
+    site.run(heartbeat_delay)
     site.world.hold = None
     site.world.release()
     site.run(15)
     assert attempts(site, uid) == [LOST, ("host1", 2, Status.SUCCESS)]
+
+
+def test_a_report_counts_even_if_no_heartbeat_follows():
+    site = pool(2)
+    uid = start(site)
+    return_without_heartbeats(site)
+    site.run(15)
+    assert attempts(site, uid) == [LOST, ("host2", 2, Status.SUCCESS)]
 
 
 def test_the_retry_of_a_failure_stays():
