@@ -95,6 +95,7 @@ API_READS = (
     Call("GET /v1/runs/$output_run", shows="long-output"),
     Call("GET /v1/runs/$output_run/result", shows="success"),
     Call("GET /v1/runs/$chain_run/chain", shows="chain-2"),
+    Call("GET /v1/runs/$chain_run/result?chain=true", shows="chain-2"),
     Call("GET /v1/members", shows="machine-2"),
     Call("GET /v1/events", note="until its first line"),
     Call("GET /v1/export", shows="$job"),
