@@ -54,9 +54,9 @@ def export(agent):
     agent.jobs["export"] = make_job("export", schedule="0 3 * * *")
     listings(agent, "gap gap gap")
     job = make_job("export", as_of="2026-01-01T00:00:00Z", backfill=True, **NEW_YORK)
-    agent.will_respond("POST", START, Reply(200, job, {"X-Meshcron-Run": "r"}))
+    agent.will_respond("POST", START, Reply(200, job, {"X-Meshcron-Run": "r-backfill"}))
     chain = Reply(200, [make_execution("export", "1-one")], {"X-Meshcron-Over": "true"})
-    agent.will_respond("GET", "/v1/runs/r/chain", chain)
+    agent.will_respond("GET", "/v1/runs/r-backfill/chain", chain)
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_only_failed_starts_nothing_if_the_history_does_not_cover_a_time(cli, ag
 def test_the_resume_command_keeps_only_failed_and_no_url_has_a_variable(cli, agent):
     listings(agent, "gap gap gap", "gap gap gap")
     failed = make_execution("export", "1-one", status="failed", exit_code=7)
-    agent.will_respond("GET", "/v1/runs/r/chain", Reply(200, [failed], {"X-Meshcron-Over": "true"}))
+    agent.will_respond("GET", "/v1/runs/r-backfill/chain", Reply(200, [failed], {"X-Meshcron-Over": "true"}))
     result = cli(*GAPS, "--env", "A=1")
     resume = f"To resume: meshcron run export --since {DAYS[0]} --until {DAYS[2]} --env=A=1 --only-failed --yes\n"
     assert (result.exit_code, resume in result.stderr) == (7, True)
