@@ -18,9 +18,9 @@ import pytest
 
 from meshcron.core.events import ProcessEnded
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
-from meshcron.runtime.processes import output, processes, spawn, starts
+from meshcron.runtime.processes import output, processes, record, spawn, starts
 from meshcron.runtime.processes.host import tee
-from meshcron.runtime.processes.host.table import process_stat
+from meshcron.runtime.processes.host.table import ProcessStat, process_stat
 from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]
@@ -319,6 +319,52 @@ def test_a_result_includes_the_last_output_without_waiting_for_a_background_proc
         assert (await stage.ended()).output_tail == "last\n"
         stage.processes.signal("a", force=True)
         await stage.until(lambda: process_stat(process.copier.pid) is None)
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("script", "fields"),
+    [
+        ("echo last", {}),
+        ("echo last; exit 3", {}),
+        ("sleep 60 & echo last", {}),
+        ("echo last", {"fail_on_output": "x"}),
+    ],
+    ids=["success", "failure", "daemon", "searched"],
+)
+def test_a_result_waits_for_a_copier_that_gets_no_time(
+    play: Play, monkeypatch: pytest.MonkeyPatch, script: str, fields: dict[str, str]
+) -> None:
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 0.0)
+
+    async def scenario(stage: Stage) -> None:
+        await stage.started(f"kill -STOP $$; {script}", **fields)
+        process = stage.processes._running["a"]
+        os.kill(process.copier.pid, signal.SIGSTOP)
+        try:
+            await stage.until(lambda: process_stat(process.copier.pid).state == "T")
+            await stage.until(lambda: process.over or os.killpg(process.pid, signal.SIGCONT))
+            await asyncio.sleep(processes.WATCH_SECONDS)
+        finally:
+            os.kill(process.copier.pid, signal.SIGCONT)
+        assert (await stage.ended()).output_tail == "last\n"
+        stage.processes.signal("a", force=True)
+
+    play(scenario)
+
+
+def test_a_result_does_not_wait_for_a_copier_that_a_daemon_keeps_busy(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 0.0)
+    monkeypatch.setattr(processes, "CAUGHT_UP_WITHIN_SECONDS", 3600.0)
+    monkeypatch.setattr(record, "process_stat", lambda pid: ProcessStat(pid, "R", 1, pid, 0))
+
+    async def scenario(stage: Stage) -> None:
+        ending = await stage.run("(while head -c 200000 /dev/zero; do sleep 0.01; done) & exit 3")
+        stage.processes.signal("a", force=True)
+        assert ending.exit_code == 3
 
     play(scenario)
 
