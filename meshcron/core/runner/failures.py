@@ -26,7 +26,7 @@ def timed_out(timeout_us: int) -> str:
 
 
 def with_overrun(failure: str, event: ProcessEnded, started_wall_us: int, timeout_us: int) -> str:
-    """Add to the reason that a process ran past its timeout and ended, all while no agent could stop it."""
+    """Add to the reason that a process ran past its timeout and ended, without an agent or a watchdog to stop it."""
     if not event.started_wall_us or not 0 < timeout_us < event.ending.finished_wall_us - started_wall_us:
         return failure
     overrun = f"{timed_out(timeout_us)} while the agent was down"

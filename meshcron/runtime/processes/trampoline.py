@@ -6,10 +6,13 @@ status file, and its standard output is the pipe for the job's output.
 
 Executions reuse the directory and its status file (directories.py), so each appends its own section to the file:
 
+- with a timeout: `deadline <execution ID> <clock ID> <time, in microseconds>`
 - with a start barrier (barrier.py): `waiting <execution ID> <due time, monotonic> <due time, wall>`, and then the
   claims `started` and `not_started`, of which the first counts
 - for a request in the sender (sender/), which writes the other lines in place of the trampoline:
   `sender <execution ID> <the sender's PID> <the request's start, in clock ticks since boot>`
+- after the first signal of a stop, and so possibly after the last line:
+  `stop <execution ID> <the trampoline's PID> <its start> <1 if the deadline has passed, or 0>`
 - any messages of the shell, and `TERM <execution ID>` if the trampoline received that signal
 - a last line `<exit code> <execution ID>`
 """
@@ -21,7 +24,9 @@ import re
 import shlex
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -62,6 +67,7 @@ READ_JOB_SCRIPT = (SHELL, "-c", ". /proc/self/fd/3")
 JOB_SCRIPT_FD = 3
 
 WAITING, STARTED, NOT_STARTED, SENDER = "waiting", "started", "not_started", "sender"
+DEADLINE, STOP = "deadline", "stop"
 
 _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
 """Signals for which no shell prints a message (see dash's jobs.c).
@@ -93,6 +99,30 @@ class Submission(Struct, frozen=True):
     start: int
 
 
+class Deadline(Struct, frozen=True):
+    """When an execution exceeds its timeout."""
+
+    clock: int
+    """CLOCK_BOOTTIME, or CLOCK_MONOTONIC if the time in which the machine sleeps does not count."""
+    expires_us: int
+
+    @staticmethod
+    def after(timeout_us: int, *, counts_sleep: bool) -> Deadline:
+        clock = time.CLOCK_BOOTTIME if counts_sleep else time.CLOCK_MONOTONIC
+        return Deadline(clock, time.clock_gettime_ns(clock) // 1000 + timeout_us)
+
+    def has_passed(self, by_us: int = 0) -> bool:
+        return time.clock_gettime_ns(self.clock) // 1000 >= self.expires_us + by_us
+
+
+class Stop(Struct, frozen=True):
+    """A stop that has reached a running command. `pid` and `start` are those of its trampoline."""
+
+    pid: int
+    start: int
+    is_timeout: bool
+
+
 class StatusFile(Struct, frozen=True):
     """What one execution's wrapper shell wrote to the status file.
 
@@ -109,6 +139,8 @@ class StatusFile(Struct, frozen=True):
     """STARTED or NOT_STARTED, once the race at the barrier is decided. Without STARTED, there is no `code`."""
     submission: Submission | None = None
     """Set if the execution was passed to a sender, and has no `code`."""
+    deadline: Deadline | None = None
+    stop: Stop | None = None
 
     def is_interrupted(self) -> bool:
         """Whether the status suggests a power loss or a system shutdown, which sends TERM and HUP to all processes."""
@@ -151,6 +183,35 @@ def job_script(env: Mapping[str, str], directories: Sequence[str], arguments: Se
     return os.fsencode("\n".join(lines))  # as the arguments of a spawn are encoded
 
 
+def note_deadline(directory: str, execution_id: str, deadline: Deadline) -> None:
+    """Record when an execution exceeds its timeout. Call this before its spawn."""
+    _append(directory, f"{DEADLINE} {execution_id} {deadline.clock} {deadline.expires_us}\n")
+
+
+def note_stop(directory: str, execution_id: str, pid: int, start: int) -> None:
+    """Record that an execution is being stopped, and whether it has exceeded its timeout."""
+    with suppress(OSError):
+        deadline = read_status(Path(directory, "status"), execution_id).deadline
+        is_timeout = deadline is not None and deadline.has_passed()
+        _append(directory, f"{STOP} {execution_id} {pid} {start} {is_timeout:d}\n")
+
+
+def note_fatal_signal(directory: str, execution_id: str, number: int) -> None:
+    """Write the last line in place of a trampoline that was killed together with its command."""
+    with suppress(OSError):
+        if read_status(Path(directory, "status"), execution_id).code is None:
+            _append(directory, f"{signal.strsignal(number)}\n{128 + number} {execution_id}\n")
+
+
+def _append(directory: str, lines: str) -> None:
+    with suppress(OSError):  # a full disk must not prevent starting or stopping a job
+        fd = os.open(f"{directory}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            os.write(fd, lines.encode())
+        finally:
+            os.close(fd)
+
+
 def read_status(path: Path, execution_id: str) -> StatusFile:
     """Read an execution's section of the status file. A missing file counts as empty."""
     try:
@@ -166,17 +227,31 @@ def parse_status(data: bytes, execution_id: str) -> StatusFile:
     """Parse the last section of a status file. Its exit code is used only if the final line names `execution_id`."""
     text = data.decode(errors="replace")
     got_term = execution_id in _TERM_LINE.findall(text)
+    deadline, stop = _last_deadline(text, execution_id), _last_stop(text, execution_id)
     wait, claim = None, ""
     _, found, section = text.rpartition(f"{WAITING} {execution_id} ")
     if found and (times := _TWO_NUMBERS.match(section)):
         text = section[times.end() :]
         wait = Wait(int(times[1]), int(times[2]))
         claim = first[1] if (first := _CLAIM_LINE.search(text)) else ""
-    parts = _END_LINE.split(_START_LINE.sub("", _TERM_LINE.sub("", text)))
+    parts = _END_LINE.split(_OWN_LINE.sub("", _TERM_LINE.sub("", text)))
     # parts: text, code, id, text, code, id, ..., text after the last end line
     if len(parts) >= 4 and parts[-2] == execution_id and (wait is None or claim == STARTED):
-        return StatusFile(int(parts[-3]), parts[-4].strip(), got_term, wait, claim)
-    return StatusFile(None, parts[-1].strip(), got_term, wait, claim, _last_submission(text, execution_id))
+        return StatusFile(int(parts[-3]), parts[-4].strip(), got_term, wait, claim, None, deadline, stop)
+    submission = _last_submission(text, execution_id)
+    return StatusFile(None, parts[-1].strip(), got_term, wait, claim, submission, deadline, stop)
+
+
+def _last_deadline(text: str, execution_id: str) -> Deadline | None:
+    _, found, rest = text.rpartition(f"{DEADLINE} {execution_id} ")
+    numbers = _TWO_NUMBERS.match(rest) if found else None
+    return Deadline(int(numbers[1]), int(numbers[2])) if numbers else None
+
+
+def _last_stop(text: str, execution_id: str) -> Stop | None:
+    _, found, rest = text.rpartition(f"{STOP} {execution_id} ")
+    numbers = _STOP_NUMBERS.match(rest) if found else None
+    return Stop(int(numbers[1]), int(numbers[2]), numbers[3] == "1") if numbers else None
 
 
 def _last_submission(text: str, execution_id: str) -> Submission | None:
@@ -187,8 +262,9 @@ def _last_submission(text: str, execution_id: str) -> Submission | None:
 
 _END_LINE = re.compile(r"^([0-9]{1,3}) ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 _TWO_NUMBERS = re.compile(r"([0-9]+) (-?[0-9]+)\n")
+_STOP_NUMBERS = re.compile(r"([0-9]+) ([0-9]+) ([01])\n")
 _CLAIM_LINE = re.compile(rf"({NOT_STARTED}|^{STARTED})\n", re.MULTILINE)
-_START_LINE = re.compile(rf"^({NOT_STARTED}|{STARTED}|{WAITING} .*|{SENDER} .*)\n", re.MULTILINE)
+_OWN_LINE = re.compile(rf"^({NOT_STARTED}|{STARTED}|({WAITING}|{SENDER}|{DEADLINE}|{STOP}) .*)\n", re.MULTILINE)
 _TERM_LINE = re.compile(r"^TERM ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 

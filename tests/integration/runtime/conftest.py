@@ -38,6 +38,10 @@ class Stage:
     def restart(self, started: ProcessStarted) -> None:
         """Replace the `Processes` as a restart of the agent does, and adopt an execution."""
         self.processes.close()
+        self.start_again(started)
+
+    def start_again(self, started: ProcessStarted) -> None:
+        """The second half of `restart`."""
         self.processes = self._new_processes()
         self.processes.start()
         self.processes.adopt(started.execution_id, started.pid, started.process_start)

@@ -427,6 +427,17 @@ def test_a_timeout_exceeded_while_the_agent_was_down_is_mentioned_in_the_result(
     assert [(item.kind, item.success, item.reason) for item in hand.results] == [("ended", code == 0, reason)]
 
 
+@pytest.mark.parametrize("code", [0, 143])
+def test_a_process_that_the_watchdog_has_stopped_has_timed_out_whatever_its_exit_code(hand: Hand, code: int) -> None:
+    hand.run(order(timeout_us=30 * SECOND_US))
+    hand.started()
+    event = events.ProcessEnded("x", ending(code), hand.now().wall_us, timed_out=True)
+    hand.do(lambda turn: hand.runner.process(event, turn))
+    assert [(item.kind, item.success, item.reason) for item in hand.results] == [
+        ("timeout", False, "it exceeded its timeout of 30 s")
+    ]
+
+
 @pytest.mark.parametrize(("code", "reason"), [(0, ""), (3, "exit code 3")])
 def test_a_timeout_does_not_count_if_the_process_had_exited_before(hand: Hand, code: int, reason: str) -> None:
     """The timeout expires while the runtime waits for the rest of the process's output."""
