@@ -11,6 +11,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Ending, Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.formats.run_as import other_users
+from meshcron.runtime.processes.watchdog.program import LATE_US
 
 if TYPE_CHECKING:
     from tests.simulation.host import Host
@@ -35,6 +36,10 @@ class Launcher:
         """Executions that the agent has started or adopted since its start. Each occupies a slot while it runs."""
         self.interrupted: set[str] = set()
         """The executions that got TERM from a shutdown."""
+        self._with_timeout: dict[str, Launch] = {}
+        """The launches that have a timeout, until their command starts."""
+        self._timed_out: set[str] = set()
+        """The executions that the watchdog has stopped."""
 
     def launch(self, launch: Launch) -> None:
         host = self._host
@@ -45,6 +50,8 @@ class Launcher:
             host.later(300, lambda: host.give(events.ProcessCancelled(launch.execution_id)))
             return
         self.holding.add(launch.execution_id)
+        if launch.timeout_us:
+            self._with_timeout[launch.execution_id] = launch
         host.barriers.break_chance = 0.05 if self._world.crash_chance else 0.0
         if not host.barriers.spawn(launch):
             self.spawn(launch.execution_id, launch.env)
@@ -80,6 +87,20 @@ class Launcher:
             code = 0 if world.random.random() < 0.8 else 1
             lasts = world.random.choice((500, 2_000, 800_000, 4 * SECOND_US))
         host.sleep.later(lasts, lambda: self.end(execution_id, code, None))
+        if launch := self._with_timeout.pop(execution_id, None):
+            later = host.sleep.later if launch.survives_sleep else world.later
+            later(launch.timeout_us + LATE_US, lambda: self._time_out(execution_id))
+
+    def _time_out(self, execution_id: str) -> None:
+        """Stop an overdue process as the watchdog does: as soon as the machine is awake and has no agent."""
+        host = self._host
+        if execution_id not in host.processes:
+            return
+        if host.is_up or host.sleep.since_us is not None:
+            host.sleep.later(SECOND_US, lambda: self._time_out(execution_id))
+        else:
+            self._timed_out.add(execution_id)
+            self.end(execution_id, None, 15)
 
     def end(self, execution_id: str, code: int | None, signal: int | None) -> None:
         host, world = self._host, self._world
@@ -111,6 +132,7 @@ class Launcher:
         elif execution_id in host.ended:
             why = MACHINE_RESTARTED if execution_id in self.interrupted else ""
             ending, problem = host.ended[execution_id], host.output_problems.get(execution_id)
-            host.give(events.ProcessEnded(execution_id, ending, host.now().wall_us, why, output_problem=problem))
+            timed_out = execution_id in self._timed_out
+            host.give(events.ProcessEnded(execution_id, ending, host.now().wall_us, why, problem, timed_out=timed_out))
         else:
             host.give(events.ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else NO_EXIT_STATUS))

@@ -179,7 +179,7 @@ class Starts:
         job, fleet, process = task.job, self._fleet, attempt.process
         machine, ended = process.machine, min(process.ended, self._record.ended)
         if job.has("timeout") and not job.has("reboots"):
-            timeout, stopped = job.options["timeout"], padded(fleet.outages(machine, *STOPPED), RECOVERY)
+            timeout, stopped = job.options["timeout"], padded(fleet.outages(machine, "off", "asleep"), RECOVERY)
             awake = fleet.awake_seconds(machine, Span(process.at, ended))
             if (
                 awake > timeout + SLACK
