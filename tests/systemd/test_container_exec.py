@@ -59,6 +59,21 @@ def test_timeout_kills_all_processes_of_a_container_job_and_no_others(machine, e
     assert len(machine.json(f"{engine} inspect bare")[0]["ExecIDs"]) == 2
 
 
+def test_a_timeout_kills_a_container_job_while_the_service_is_stopped(machine):
+    add(machine, "bare", "--container bare --no-shell --timeout 20s", f"{STUBBORN} 1001")
+    add(machine, "strays", "--container db --timeout 20s", STRAYS)
+    add(machine, "other", "--container db", "sleep 1002")
+    machine.run("meshcron run bare && meshcron run strays && meshcron run other")
+    wait_for(lambda: sleeping(machine) == [1001, 1002, 1003, 1004, 1005, 1006], "the commands", 15)
+
+    machine.run("systemctl stop meshcron")
+    wait_for(lambda: sleeping(machine) == [1002], "the timeouts", 60)
+    machine.run("systemctl start meshcron")
+
+    assert result(machine, "bare") == result(machine, "strays") == ("timeout", "it exceeded its timeout of 20 s")
+    assert sleeping(machine) == [1002]
+
+
 def test_a_slow_command_in_the_pipe_to_field_receives_the_complete_output(machine):
     """A container job pipes its output to a second command, which starts reading only after 8 s. That command must
     still get every byte."""
