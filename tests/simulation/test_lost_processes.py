@@ -189,3 +189,68 @@ def test_a_late_result_counts_after_a_change_of_the_job(change):
         site.do(commands.ClearHistory("job"))
     site.heal()
     assert (statuses(site, uid), site.job(uid).success_count, site.job(uid).error_count) == ([Status.SUCCESS], 1, 0)
+
+
+def fail_while_lost(site, **more):
+    """Lose a run of a job with one retry and a child, and let its process fail a few seconds before now."""
+    put(site.world, "job", "@manually")
+    put(site.world, "child", "@manually", tags={"at": "0"}, parent_jobs=("job",))
+    site.fails = lambda _host: True
+    uid = lose(site, retries=1, **more)
+    site.run(LASTS - START_BY_S)
+    return uid
+
+
+@pytest.mark.parametrize(
+    ("more", "fails_again"),
+    [
+        ({}, False),
+        ({}, True),
+        ({"tags": {"role": "worker:1"}, "retry_on": "other"}, False),
+        ({"max_parallel": 1}, False),
+    ],
+    ids=["success", "failure", "other machine", "rollout"],
+)
+def test_a_failure_that_arrives_after_the_loss_is_retried(more, fails_again):
+    site = Site(workers=2 if "retry_on" in more else 1)
+    uid = fail_while_lost(site, **more)
+    child = led(site.world).agent.state.uids["child"]
+    site.fails = lambda _host: fails_again
+    site.heal(10)
+    assert statuses(site, uid) == [Status.FAILED, Status.FAILED if fails_again else Status.SUCCESS]
+    counts = site.job(uid).success_count, site.job(uid).error_count, site.job(child).success_count
+    assert counts == (not fails_again, fails_again, not fails_again)
+    assert events(site) == ["failure", "failure" if fails_again else "recovery"]
+
+
+def test_the_retry_of_a_late_failure_waits_for_the_next_holder_of_its_lock():
+    site = Site()
+    uid = fail_while_lost(site, lock="db")
+    site.fails, site.lasts = lambda _host: False, 20
+    put(site.world, "other", "@manually", tags={"at": "0"}, lock="db")
+    site.do(commands.RunJob("other"))
+    site.lasts = 1
+    site.heal(30)
+    _, other, retry, _ = site.starts
+    assert (retry.at >= other.at + 20, statuses(site, uid)) == (True, [Status.FAILED, Status.SUCCESS])
+
+
+def test_the_retry_of_a_late_failure_outlasts_the_report_of_another_lost_run():
+    site = Site()
+    site.lasts = 2 * LASTS
+    put(site.world, "other", "@manually", tags=WORKERS, lock="db")
+    site.do(commands.RunJob("other"))
+    uid = fail_while_lost(site)
+    site.fails = lambda _host: False
+    site.world.hold = lambda _source, _target, message: isinstance(message, messages.StartedReport)
+    site.heal(2)
+    site.world.hold = None
+    site.run(10)
+    assert statuses(site, uid) == [Status.FAILED, Status.SUCCESS]
+
+
+def test_a_late_failure_that_is_older_than_the_start_deadline_is_not_retried():
+    site = Site()
+    uid = fail_while_lost(site, start_deadline_us=5 * SECOND_US)
+    site.heal(10)
+    assert (statuses(site, uid), site.job(uid).error_count) == ([Status.FAILED], 1)

@@ -82,7 +82,10 @@ def test_a_run_is_lost_until_its_machine_returns_after_a_power_loss_or_if_it_hol
     world, nas, uid = running_sensor(lock="disk" * (why == "lock"))
     if why == "power loss":
         nas.crash()
-    nas.reboot(LOST_SECONDS * SECOND_US)
+        nas.reboot(LOST_SECONDS * SECOND_US)
+    else:
+        nas.shut_down(cleanup_us=LOST_SECONDS * SECOND_US)  # the process outlasts the shutdown, so nothing is reported
+        world.later(LOST_SECONDS * SECOND_US, nas.start)
     world.run_for(LOST_SECONDS)
     assert (records(world, uid), led(world).agent.state.locks.holders) == ([("lost", AGENT_SILENT)], {})
     world.run_for(10)

@@ -40,7 +40,7 @@ def test_a_lost_run_is_running_again_when_its_agent_reports_the_process(director
             return [notice["occasion"] for notice in notices if notice["job"] == "backup"]
 
         wait_for(lambda: status() == "running", "the start")
-        machine.stop()
+        machine.kill()
         wait_for(lambda: status() == "lost", "the loss")
         wait_for(lambda: "waiting" in statuses("backup") and events() == ["failure"], "a catch-up and the alert")
         assert leader.call("GET", "/v1/busy") == []

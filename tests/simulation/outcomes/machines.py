@@ -102,6 +102,7 @@ class Machines:
         """Stop the agent as systemd does."""
         for host in self._running(target):
             self._stop(host)
+            self._begin(host.name, "stopped cleanly", seconds, lambda: None)
             self._begin(host.name, "down", seconds, host.start)
 
     def power_cut(self, seconds: int, target: str) -> None:

@@ -102,8 +102,9 @@ class Outage:
     """Empty for the whole cluster."""
     until: float
     kind: str = "down"
-    """The agent is `down`, or its machine is `off`, `asleep`, `cut off` from the leader, `unready` for the
-    checks of jobs, or `without the container`. Of the cluster: it is `without a leader`, or `losing packets`."""
+    """The agent is `down`, perhaps also `stopped cleanly`. Its machine is `off`, `asleep`, `cut off` from the leader,
+    `unready` for the checks of jobs, or `without the container`. The cluster is `without a leader`, or
+    `losing packets`."""
 
     def __str__(self) -> str:
         until = f"until {time_of_day(self.until)}" if self.until < inf else "from now on"

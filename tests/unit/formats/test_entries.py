@@ -315,7 +315,13 @@ LARGEST: dict[type[Any], list[Entry]] = {
         entries.MachineStates(INSTANT, INSTANT, clocks=((TEXT, 3 * TEXT + "x" * 100),) * CLOCKS_MAX),
     ],
     entries.MachinesAsleep: [
-        entries.MachinesAsleep(INSTANT, ((ID, INSTANT),) * sleep_watch.MACHINES_MAX, (ID,) * sleep_watch.MACHINES_MAX)
+        entries.MachinesAsleep(
+            INSTANT,
+            heard=((ID, INSTANT),) * sleep_watch.MACHINES_MAX,
+            awake=(ID,) * sleep_watch.MACHINES_MAX,
+            stopped=(ID,) * sleep_watch.MACHINES_MAX,
+            started=(ID,) * sleep_watch.MACHINES_MAX,
+        )
     ],
     entries.MachinesWake: [
         entries.MachinesWake(

@@ -107,7 +107,9 @@ EXCEPTIONS = {
         "If the machine fails, the run does not move to another one, because it could then start twice. It starts "
         "late if the machine returns in time.",
     ),
-    "lost": Citation("reference/how-it-works.md", "Such a run is repeated only with `on_lost: rerun`."),
+    "old failure of a lost run": Citation(
+        "reference/job-rules.md", "it is retried, unless the failure is older than its `start_deadline`."
+    ),
     "retry or manual run not caught up": Citation("maintenance.md", "but not on retries or manual runs."),
     "stale standalone result": Citation(
         "standalone-jobs.md",

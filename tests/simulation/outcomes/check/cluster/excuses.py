@@ -259,6 +259,13 @@ def _has_late_result(waits: Waits, duty: Duty) -> bool:
 # Exceptions that need an alert
 
 
+def _is_old_failure(_waits: Waits, duty: Duty) -> bool:
+    failed = duty.previous
+    if duty.kind != "retry" or failed.loss is None:
+        return False
+    return failed.reported + SLACK >= failed.process.ended + duty.task.job.deadline
+
+
 def _is_too_late(waits: Waits, duty: Duty) -> bool:
     return duty.free + SLACK >= duty.deadline.start + _certain_time_in_queue(waits, duty)
 
@@ -348,7 +355,7 @@ REPORTED: Excuses = {
     "start deadline": _is_too_late,
     "no machine": _has_no_machine,
     "dispatched to a machine that fails": Waits.may_be_lost_unseen,
-    "lost": lambda _, duty: duty.kind == "retry" and duty.previous.loss is not None,
+    "old failure of a lost run": _is_old_failure,
     "retry or manual run not caught up": _is_offline,
     "stale standalone result": _is_stale,
     "manual run of a disabled job": _is_not_retried,

@@ -6,7 +6,7 @@ from itertools import pairwise
 from math import inf
 
 from tests.simulation.outcomes.check.cluster.spans import DETECTION, RECOVERY, merged, padded, surrounded
-from tests.simulation.outcomes.check.timeline import Span, end_of_wait, touches_any
+from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.record import Record
 
 STOPPED = ("down", "off", "asleep")
@@ -53,6 +53,21 @@ class Fleet:
         """Return the longest periods for which the leader can have heard nothing of a machine."""
         away = self.away(machine)
         return [one for one in merged(self.unreachable(machine)) if touches_any(one, away)]
+
+    def is_announced(self, machine: str, silence: Span) -> bool:
+        """Whether a silence is nothing but a clean stop of the agent, of which the cluster has certainly heard."""
+        outages = [one for one in self.away(machine) if one.touches(silence)]
+        stops = [one for one in self.outages(machine, "stopped cleanly") if one.touches(silence)]
+        if len(stops) != 1 or outages != stops or touches_any(stops[0], self.outages(machine, "cut off")):
+            return False
+        return not touches_any(Span(stops[0].start - SLACK, stops[0].start + SLACK), self._troubles(machine))
+
+    def _troubles(self, machine: str) -> list[Span]:
+        """Return when something other than a machine's own stop can have kept the cluster from deciding."""
+        own = [moment(one.start) for one in self.outages(machine, "stopped cleanly")]
+        elections = [one for one in self.outages("", "without a leader") if not touches_any(one, padded(own, 1))]
+        others = [span for name in self.names if name != machine for span in self.away(name)]
+        return padded([*elections, *others, *self.outages("", "losing packets")], RECOVERY)
 
     def may_be_unheard(self, machine: str, at: float) -> bool:
         """Whether the leader can have just restarted at a time, and have heard nothing of another machine since."""

@@ -45,6 +45,13 @@ class Job:
     def has(self, *keys: str) -> bool:
         return any(key in self.options for key in keys)
 
+    @property
+    def waits_for_stopped_agent(self) -> bool:
+        """Whether a run stays open while its agent is stopped, because it excludes others and no timeout ends it."""
+        moves = self.count == 1 and self.selector not in self._fleet.names and not self.has("on_parent")
+        excludes = self.has("lock", "needs", "max_parallel", "on_lost") or (moves and self.concurrency != "allow")
+        return excludes and not self.has("timeout", "reboots")
+
     def requests(self, *actions: str) -> list[Request]:
         return [one for one in self._timeline.requests if one.job == self.name and one.action in actions]
 

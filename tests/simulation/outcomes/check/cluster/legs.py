@@ -112,14 +112,19 @@ def legs_of(job: Job, fleet: Fleet, processes: list[Process], *, may_move: bool)
     return legs
 
 
-def loss_of(job: Job, fleet: Fleet, machine: str, span: Span) -> Span | None:
+def loss_of(job: Job, fleet: Fleet, machine: str, span: Span, *, has_started: bool = False) -> Span | None:
     """Return when a run that a machine has in this period can become lost, if it can.
 
-    That is after one to two minutes of silence. A run waits for a machine that sleeps.
+    That is after one to two minutes of silence. A run waits for a machine that sleeps, and may wait for an agent that
+    was stopped cleanly.
     """
     for one in () if fleet.sleeps(machine) else fleet.silences(machine):
         if one.start <= span.end + 1 and one.end >= span.start and one.end - one.start >= MINUTE + RECOVERY / 2:
             latest = max(one.start, span.start + job.options.get("timeout", 0)) + DETECTION + 2 * MINUTE
+            if job.waits_for_stopped_agent and touches_any(one, fleet.outages(machine, "stopped cleanly")):
+                if has_started and fleet.is_announced(machine, one):
+                    continue
+                latest = max(latest, one.end)
             return Span(one.start + MINUTE - SLACK, fleet.decided(latest))
     return None
 
@@ -140,7 +145,7 @@ def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
     result, reported = process.result, fleet.reported(machine, process.ended)
     if result == "killed" and span.end - span.start >= timeout - 1:
         result = "failed"
-    loss = loss_of(job, fleet, machine, span)
+    loss = loss_of(job, fleet, machine, span, has_started=True)
     if result == "interrupted":  # its agent reports that before the machine is off, unless it cannot reach the leader
         is_heard = not touches_any(moment(span.end), [*fleet.outages(machine, "cut off"), *fleet.leaderless])
         was_present = not touches_any(Span(span.start, span.end - SLACK - 1), fleet.silences(machine))
