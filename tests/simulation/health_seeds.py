@@ -38,6 +38,7 @@ SHORT_TIMES_US = {
     "meshcron.core.catalog.state.notice_queues.BATCH_US": SECOND_US,
     "meshcron.core.catalog.state.notice_tracks.REPEAT_MIN_US": SECOND_US,
     "meshcron.core.catalog.state.notice_tracks.REPEAT_MAX_US": 3 * SECOND_US,
+    "meshcron.core.leader.notifier.GATHER_US": 3 * SECOND_US // 2,
     "meshcron.core.leader.notifier.RECOVERY_HOLD_US": SECOND_US,
     "meshcron.core.leader.scheduling.overdue.HEARING_US": NEW_LEADER_S * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.REMIND_US": REMIND_S * SECOND_US,

@@ -171,7 +171,7 @@ def test_the_survivor_of_two_machines_reminds_of_the_outage_until_it_ends(tmp_pa
 
 @pytest.mark.parametrize(
     "result",
-    [SendResult(), replace(REFUSED, is_partial=True), replace(REFUSED, is_title_delivered=True)],
+    [SendResult(), replace(REFUSED, deferred=("ann",)), replace(REFUSED, is_title_delivered=True)],
     ids=["all", "one recipient", "the title"],
 )
 def test_a_message_is_retried_daily_until_something_is_delivered(tmp_path, result):

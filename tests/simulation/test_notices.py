@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 import pytest
@@ -12,13 +13,13 @@ from meshcron.core.catalog.state.notice_queues import WAITING
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import Receiver
+from meshcron.domain.notices import Receiver, SendResult
 from meshcron.formats import entries
 from meshcron.formats.rows import LogRow, MetaRow
 from tests.simulation.cluster import Cluster
 from tests.simulation.host import Host
 from tests.simulation.performer import DELIVERY_US
-from tests.simulation.scenes import ask, at_end, formed_cluster, led, put, run_now
+from tests.simulation.scenes import OPS, add_receiver, ask, at_end, formed_cluster, led, put, run_now
 
 Moment = Callable[[effects.Effect], bool]
 
@@ -109,3 +110,60 @@ def test_a_failure_and_its_held_recovery_are_each_notified_once(leader_crashes: 
     world.run_for(30)
     at_end(world)
     assert [[one.event for one in message.notices] for message in world.notified] == [["failure"], ["recovery"]]
+
+
+@pytest.mark.parametrize(
+    ("ends_s", "machines"),
+    [((0, 0, 0), [3]), ((0, 2, 4), [3]), ((0, 1, 20), [2, 1])],
+    ids=["at once", "within seconds", "one runs on"],
+)
+def test_the_failures_of_one_run_share_a_message(ends_s: tuple[int, ...], machines: list[int]) -> None:
+    world = with_receiver(8)
+    put(world, "update", "@manually")
+    run_now(world, "update")
+    assert world.run_until(lambda: all(host.processes for host in world.hosts), 10)
+    for host, end_s in zip(world.hosts, ends_s, strict=True):
+        host.later(end_s * SECOND_US, partial(host.launcher.end, next(iter(host.processes)), 1, None))
+    world.run_for(6)
+    assert len(world.notified) == 1
+    world.run_for(70)
+    assert [len(message.notices) for message in world.notified] == machines
+
+
+def test_the_failures_of_a_standalone_job_on_several_machines_share_a_message() -> None:
+    world = with_receiver(9)
+    put(world, "update", "* * * * *", standalone=True)
+    assert world.run_until(lambda: all(host.processes for host in world.hosts), 70)
+    for host in world.hosts:
+        host.launcher.end(next(iter(host.processes)), 1, None)
+        world.run_for(0.5)
+    world.run_for(6)
+    assert [len(message.notices) for message in world.notified] == [3]
+
+
+def test_the_next_leader_sends_a_deferred_recipient_its_mail() -> None:
+    world = with_receiver(10)
+    world.receives = lambda message: SendResult("450 greylisted", deferred=() if message.to else ("ann",))
+    fail_one_run(world)
+    world.run_for(3)
+    led(world).crash()
+    world.receives = lambda _: SendResult()
+    world.run_for(20)
+    assert [(message.to, message.notices[0].event) for message in world.notified] == [
+        ("", "failure"),
+        ("ann", "failure"),
+    ]
+
+
+def test_a_deferred_recipient_gets_the_alert_about_a_lost_majority() -> None:
+    world = formed_cluster(11)
+    add_receiver(world, "ops", OPS)
+    world.receives = lambda message: SendResult() if message.to else SendResult("450 greylisted", deferred=("ann",))
+    world.run_for(1)
+    for host in world.hosts[1:]:
+        host.crash()
+    world.run_for(200)
+    assert [(message.to, message.notices[0].event) for message in world.notified] == [
+        ("", "no_quorum"),
+        ("ann", "no_quorum"),
+    ]

@@ -236,7 +236,10 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
         yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
     for receiver in receivers:
         last, repair = receiver["last"], receiver_remedy(receiver["name"])
-        if not last:
+        if receiver["given_up"] and not (last and last["error"]):
+            lost = f"{receiver['name']} has missed {counted(receiver['given_up'], 'notification')}"
+            yield Finding("receivers", "warning", lost, "meshcron history --problems")
+        elif not last:
             unused = f"{receiver['name']} has had no notification yet (tests do not count, nor does the event setup)"
             yield Finding("receivers", "not_checked", unused)
         elif not last["error"]:

@@ -127,7 +127,9 @@ class NoQuorum:
     def _send(self, turn: Turn) -> None:
         reported = self._outages.open
         for name, receiver in self._state.receivers.items():
-            if "no_quorum" not in receiver.on or not receiver.to or (reported and name in reported.receivers):
+            has_deferred = name in self._sending and self._sending[name].message.to
+            is_notified = reported and name in reported.receivers and not has_deferred
+            if "no_quorum" not in receiver.on or not receiver.to or is_notified:
                 continue
             sending = self._sending.get(name) or self._sending.setdefault(name, self._compose(name, turn.now))
             if sending.due_boot_us is not None and turn.now.boot_us >= sending.due_boot_us:
@@ -169,9 +171,12 @@ class NoQuorum:
         sending = next((delivery for delivery in self._sending.values() if delivery.message.id == message), None)
         if sending is None:
             return
-        if not result.error or result.is_partial or result.is_final:
+        is_over = not result.error or result.is_final
+        if is_over or result.deferred:
             self._outages.add(sending.outage, turn)
-        else:
+        if result.deferred:
+            sending.message = replace(sending.message, to=",".join(result.deferred))
+        if result.deferred or not is_over:
             pause_us = min(RETRY_MAX_US, RETRY_US << min(sending.tries, 20))
             sending.tries += 1
             sending.due_boot_us = turn.now.boot_us + max(pause_us, result.retry_after_us)

@@ -32,7 +32,7 @@ from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Execution, Instant, Resource, Status
-from meshcron.domain.notices import Receiver, SendResult
+from meshcron.domain.notices import Notice, Receiver, SendResult
 from meshcron.domain.pauses import is_muted
 from meshcron.errors import InvalidSchedule
 from meshcron.formats import entries
@@ -52,6 +52,9 @@ ANSWER_US = 10 * MINUTE_US
 
 RECOVERY_HOLD_US = MINUTE_US
 """After a message to an address, its recoveries are held for this long and then sent in one message."""
+
+GATHER_US = 5 * SECOND_US
+"""How long a message about a run waits for the results of its other machines."""
 
 LATE_US = 10 * SECOND_US
 """An execution is late if it has not started this long after its due time."""
@@ -85,6 +88,8 @@ class Notifier:
         """The delivery results to propose, in the format of `NoticeOutcome.items`."""
         self._final: list[tuple[str, str, str, str]] = []
         """The results of failed deliveries that must not be retried."""
+        self._deferred: dict[str, tuple[str, ...]] = {}
+        """The deferred recipients of the messages among these results."""
         self._due_cluster_us: int | None = 0
         """When the next delivery attempt is due, or None if nothing is queued."""
         self._overdue: set[tuple[str, str]] = set()
@@ -93,14 +98,13 @@ class Notifier:
         """The ids of the open executions that the current scan has not checked yet."""
         self._summarized: set[str] = set()
         """The receivers whose SummaryDue entry is proposed but not applied yet."""
-        self._sent: dict[str, Address] = {}
-        """The address of each message that is being sent, by message id."""
+        self._sent: dict[str, tuple[Address, Receiver]] = {}
+        """The address of each message that is being sent, and the receiver's settings for it, by message id."""
         self._not_before: dict[str, int] = {}
-        """The cluster time until which each receiver has asked for no requests (`Retry-After`). Lost on a leader
-        change."""
-        self._partial: set[Address] = set()
-        """The addresses whose current message reached only some recipients. Its retries must not delay the next
-        message."""
+        """The cluster time until which each receiver gets no requests (`SendResult.retry_after_us`). Lost on a
+        leader change."""
+        self._is_gathering = False
+        """Whether a message waits for the results of other machines."""
         self._released: dict[Address, int] = {}
         """When the hold of each address last ended. A repeated failure that was sent early with those recoveries must
         not start a batch, which would delay a new failure."""
@@ -117,11 +121,11 @@ class Notifier:
         now_us = self._clock.cluster_us(turn.now)
         if self._outcomes:
             some, self._outcomes = self._outcomes[:OUTCOMES_MAX], self._outcomes[OUTCOMES_MAX:]
-            self._ledger.propose(entries.NoticeOutcome(now_us, tuple(some)), turn)
+            self._propose_outcomes(some, now_us, turn)
         if self._final:
             # The catalog abandons a message whose result is dated after its expiry.
             some, self._final = self._final[:OUTCOMES_MAX], self._final[OUTCOMES_MAX:]
-            self._ledger.propose(entries.NoticeOutcome(now_us + GIVE_UP_US, tuple(some)), turn)
+            self._propose_outcomes(some, now_us + GIVE_UP_US, turn)
         if self._due_cluster_us is None or now_us < self._due_cluster_us:
             return
         due = self._plan_deliveries(now_us)
@@ -129,9 +133,13 @@ class Notifier:
             self._in_flight.update(dict.fromkeys(due, turn.now.boot_us))
             self._ledger.propose(entries.NoticeTry(now_us, tuple(due)), turn)
 
+    def _propose_outcomes(self, items: list[tuple[str, str, str, str]], cluster_us: int, turn: Turn) -> None:
+        deferred = tuple((message, self._deferred.pop(message)) for message, *_ in items if message in self._deferred)
+        self._ledger.propose(entries.NoticeOutcome(cluster_us, tuple(items), deferred), turn)
+
     def _plan_deliveries(self, now_us: int) -> list[Address]:
         """Return the addresses that are due for a delivery attempt, and compute when the next one is due."""
-        self._due_cluster_us = None
+        self._due_cluster_us, self._is_gathering = None, False
         tries = Counter(name for name, _ in self._in_flight)
         due: list[Address] = []
         is_half_full = self._state.notices.is_half_full()
@@ -140,7 +148,8 @@ class Notifier:
             if receiver is None or address in self._in_flight or tries[address[0]] >= TRIES_MAX:
                 continue
             alone = is_unbatched(receiver)
-            if is_half_full or len(queue.waiting) >= WAITING_MAX:  # waiting for more could make the queues overflow
+            is_crowded = is_half_full or len(queue.waiting) >= WAITING_MAX  # waiting could make the queues overflow
+            if is_crowded:
                 at_us = Queue(replace(queue.head, calm_us=0), queue.waiting).due_us(alone=alone)
             elif alone or receiver.template:
                 # A template has one `{status}` for a message, so a recovery must not wait for a failure to join it.
@@ -149,8 +158,9 @@ class Notifier:
                 at_us = self._plan_batch(queue, now_us)
             if at_us is None:
                 continue
-            if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
-                at_us = min(at_us, later_us)  # the final attempt
+            may_wait = not (alone or is_crowded or queue.head.message) and at_us <= now_us < at_us + GATHER_US
+            if may_wait and any(self._awaits_other_machines(queued.notice) for queued in queue.waiting.values()):
+                at_us, self._is_gathering = at_us + GATHER_US, True
             at_us = max(at_us, self._not_before.get(address[0], 0))
             if at_us <= now_us:
                 due.append(address)
@@ -160,6 +170,11 @@ class Notifier:
             else:
                 self._due_cluster_us = min(at_us, self._due_cluster_us or at_us)
         return due
+
+    def _awaits_other_machines(self, notice: Notice) -> bool:
+        """Whether a notice is about a failure that other machines may be about to report too."""
+        holders = self._state.holders.by_job.get(self._state.uids.get(notice.job, 0), ())
+        return notice.event == "failure" and (notice.run_id in self._state.run_open or len(holders) > 1)
 
     def _plan_batch(self, queue: Queue, now_us: int) -> int | None:
         """Return when a queue's next message is due, if the recoveries at its front are held."""
@@ -184,7 +199,7 @@ class Notifier:
     def on_entry_applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
         """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the
         messages."""
-        if notified:
+        if notified or self._is_gathering:
             self._due_cluster_us = 0
         match entry:
             case entries.NoticeTry():
@@ -197,8 +212,11 @@ class Notifier:
                 self._summarized.discard(entry.receiver)
             case entries.NoticeOutcome():
                 for message, name, to, _ in entry.items:
-                    if message:  # the result of a test ends no attempt
+                    if message:
                         self._in_flight.pop((name, to), None)
+                    else:  # a successful test
+                        self._not_before.pop(name, None)
+                        self._due_cluster_us = 0
             case _:
                 pass
 
@@ -209,23 +227,21 @@ class Notifier:
             self._in_flight.pop(address, None)  # the receiver was deleted, or its notices were replaced meanwhile
             self._due_cluster_us = 0
         else:
-            self._sent[queue.head.message] = address
+            self._sent[queue.head.message] = address, receiver
             turn.after_writes(Deliver(queue.message(), receiver))
 
     def on_delivery_result(self, message: str, result: SendResult, now: Instant) -> None:
         """Queue the result of a delivery attempt for the log."""
-        address = self._sent.pop(message, None)
-        if address is not None:
-            if result.retry_after_us:
-                self._not_before[address[0]] = self._clock.cluster_us(now) + result.retry_after_us
-            queue = self._state.notices.queues.get(address)
-            later_us = queue.untaken_due_us() if queue and result.is_partial else None
-            is_final = result.is_final or (later_us is not None and later_us <= self._clock.cluster_us(now))
-            self._partial.discard(address)
-            if result.is_partial and not is_final:
-                self._partial.add(address)
-            outcomes = self._final if is_final else self._outcomes
-            outcomes.append((message, *address, result.error[:ERROR_CHARS_MAX]))
+        if message not in self._sent:
+            return
+        (name, to), receiver = self._sent.pop(message)
+        if result.retry_after_us and receiver == self._state.receivers.get(name):  # it may have been repaired since
+            self._not_before[name] = self._clock.cluster_us(now) + result.retry_after_us
+        error, is_final = result.error[:ERROR_CHARS_MAX], result.is_final and not result.deferred
+        if result.deferred and self._state.has_new_rules:  # otherwise all recipients are retried
+            self._deferred[message] = result.deferred
+            error, is_final = error if result.is_final else "", result.is_final
+        (self._final if is_final else self._outcomes).append((message, name, to, error))
 
     # Checks once a second
 
@@ -234,7 +250,7 @@ class Notifier:
         for address, since_boot_us in list(self._in_flight.items()):
             if turn.now.boot_us > since_boot_us + ANSWER_US:
                 del self._in_flight[address]
-                self._sent = {id_: to for id_, to in self._sent.items() if to != address}
+                self._sent = {id_: sent for id_, sent in self._sent.items() if sent[0] != address}
                 self._due_cluster_us = 0
         if not self._state.receivers or not self._ledger.can_propose(turn.now.boot_us):
             return

@@ -5,12 +5,22 @@ Start with `sender.py`; this module defines the delivery error and classifies fa
 
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.notices import SendResult
 
 RETRY_AFTER_SECONDS_MAX = 24 * 60 * 60
 """Upper limit for a receiver's Retry-After: one day, after which a message expires anyway."""
+
+LOGIN_RETRY_US = HOUR_US
+"""The delay after a refused login. Servers lock an account, or ban an address, after a few failed logins."""
+
+LOGIN_REPLIES = range(530, 540)
+"""The SMTP replies for a missing or failed login (RFC 4954)."""
+
+NEEDS_REPAIR = frozenset({HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.GONE})
+"""The HTTP statuses for wrong credentials or a wrong URL. The same message is accepted once they are corrected."""
 
 
 class Undelivered(Exception):
@@ -23,7 +33,7 @@ class Undelivered(Exception):
         is_refused: bool = False,
         may_be_refused: bool = False,
         is_final: bool = False,
-        is_partial: bool = False,
+        deferred: tuple[str, ...] = (),
         retry_after_us: int = 0,
     ) -> None:
         """`is_refused` means that the receiver will never accept this message, but may accept a shorter one.
@@ -33,14 +43,28 @@ class Undelivered(Exception):
         """
         super().__init__(error)
         self.may_be_refused = is_refused or may_be_refused
-        self.result = SendResult(
-            error, is_final=is_final or is_refused, retry_after_us=retry_after_us, is_partial=is_partial
-        )
+        self.result = SendResult(error, is_final or is_refused, retry_after_us, deferred)
 
 
-def is_permanent_http(status: int) -> bool:
-    """Whether an HTTP status is a permanent error: any 4xx except timeout (408) and rate limit (429)."""
-    return status // 100 == 4 and status not in {408, 429}
+def http_failure(error: str, status: int, delay_us: int, *, is_ping: bool = False) -> Undelivered:
+    """Classify an HTTP error. `delay_us` is the response's `Retry-After`.
+
+    A ping does not wait for a repair of its receiver, because it would be outdated by then, and delay the next ping.
+    """
+    is_busy = status in {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}
+    if status // 100 == 4 and not is_busy and (is_ping or status not in NEEDS_REPAIR):
+        return Undelivered(error, is_refused=True, retry_after_us=delay_us)
+    if status == HTTPStatus.UNAUTHORIZED:
+        return Undelivered(error, retry_after_us=LOGIN_RETRY_US)
+    # A web application firewall returns 403 for suspicious text in a job's output.
+    return Undelivered(error, may_be_refused=status == HTTPStatus.FORBIDDEN, retry_after_us=delay_us)
+
+
+def smtp_failure(error: str, code: int) -> Undelivered:
+    """Classify an SMTP reply that may be about the login, the addresses or the content."""
+    if code in LOGIN_REPLIES:
+        return Undelivered(error, retry_after_us=LOGIN_RETRY_US)
+    return Undelivered(error, may_be_refused=is_permanent_smtp(code))
 
 
 def is_permanent_smtp(code: int) -> bool:

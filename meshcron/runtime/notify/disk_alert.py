@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import READ_ONLY, Message, Notice, Receiver, SendResult, gets_disk_full
 from meshcron.files import REPAIR_DISK, is_read_only
@@ -71,7 +73,9 @@ class DiskAlert:
         result = await self._deliver(message, receiver)
         attempted.set_result(None)
         for seconds in RETRY_SECONDS:
-            if not result.error or result.is_final or result.is_partial:
+            if result.deferred:
+                message = replace(message, to=",".join(result.deferred))
+            elif not result.error or result.is_final:
                 return
             await asyncio.sleep(max(seconds, result.retry_after_us / SECOND_US))
             result = await self._deliver(message, receiver)

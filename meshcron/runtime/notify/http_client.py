@@ -15,7 +15,7 @@ from tornado.iostream import IOStream
 from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.http_urls import basic_credentials, is_same_server, kept_on_https, login_header, place
-from meshcron.runtime.notify import Undelivered, connections, is_permanent_http, retry_after_us
+from meshcron.runtime.notify import Undelivered, connections, http_failure, retry_after_us
 from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted, secrets_of, url_secrets
 from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
@@ -86,11 +86,9 @@ class HttpClient:
             raise Undelivered(f"{place(url)} redirects more than {REDIRECTS_MAX} times")
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
             quote = quoted(f"{response.reason}: {response.body.decode('utf-8', 'replace')}", secrets)
-            raise Undelivered(
-                f"{place(url)} returned {response.status} {quote}".rstrip(": "),
-                is_refused=is_permanent_http(response.status),
-                retry_after_us=retry_after_us(response.headers.get("Retry-After", ""), self._wall_clock_us()),
-            )
+            error = f"{place(url)} returned {response.status} {quote}".rstrip(": ")
+            delay_us = retry_after_us(response.headers.get("Retry-After", ""), self._wall_clock_us())
+            raise http_failure(error, response.status, delay_us, is_ping=receiver.kind == "ping")
         return response.body
 
     async def _request(self, url: SplitResult, headers: Mapping[str, str], body: bytes | None, ca: str) -> _Response:

@@ -12,7 +12,7 @@ from meshcron.errors import Conflict, InvalidRequest
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.http_client import HttpClient
-from meshcron.runtime.notify.mail import Mailer
+from meshcron.runtime.notify.mail import send_mail
 from meshcron.runtime.notify.through_apprise import send_through_apprise
 from meshcron.runtime.notify.webhook import send_ping, send_webhook
 from meshcron.runtime.tasks import Tasks
@@ -46,7 +46,6 @@ class Sender:
         """
         self._agent = agent
         self._page = page
-        self._mailer = Mailer(agent, wall_clock_us)
         self._http = HttpClient(listed, wall_clock_us)
         self._wall_clock_us = wall_clock_us
         self._tasks = tasks
@@ -98,7 +97,7 @@ class Sender:
     async def _send(self, draft: Draft, receiver: Receiver) -> None:
         match receiver.kind:
             case "mail":
-                await self._mailer.send(receiver, draft)
+                await send_mail(receiver, draft, self._agent, self._wall_clock_us())
             case "webhook":
                 await send_webhook(self._http, receiver, draft, self._wall_clock_us())
             case "ping":

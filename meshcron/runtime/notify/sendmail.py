@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Sequence
 from email.message import EmailMessage
 
-from meshcron.runtime.notify import Undelivered, is_permanent_smtp
+from meshcron.runtime.notify import Undelivered, smtp_failure
 from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted
 from meshcron.runtime.notify.smtp import Refusals
 
@@ -23,11 +23,9 @@ SECONDS_MAX = 300.0
 PERMANENT = frozenset({os.EX_DATAERR, os.EX_NOUSER})
 """The exit codes for a permanently rejected mail or recipient (sysexits.h)."""
 
-LOGIN_REPLIES = range(530, 540)
-"""The SMTP replies for a missing or failed login (RFC 4954). A shorter mail would only fail to log in again."""
-
-_RELAY_REPLY = re.compile(r"^[^:\n]+: (?:[^:\d\n]+: )?(?P<code>\d{3})(?:[ -]|$)", re.MULTILINE)
-"""Matches `sendmail: 550 ...` of ssmtp, and `sendmail: server message: 550 ...` of msmtp in any language."""
+_RELAY_REPLY = re.compile(r"^[^:\n]+: (?:[^:\d\n]+(?:: | \())?(?P<code>\d{3})(?:[ -]|$)", re.MULTILINE)
+"""Matches `sendmail: 550 ...` and `sendmail: Authorization failed (535 ...` of ssmtp, and `sendmail: server message:
+550 ...` of msmtp in any language. Their exit codes do not tell a rejection from a temporary error."""
 
 _SSMTP_REFUSAL = re.compile(r"RCPT TO:<[^<>]*> \((?P<code>[45]\d\d)[ -]?(?P<text>.*)\)")
 """Matches ssmtp's error for a refused recipient."""
@@ -42,8 +40,8 @@ LOCAL_ERROR = 451
 class RecipientRefused(Undelivered):
     """The relay has refused a recipient. msmtp and ssmtp then send the mail to nobody."""
 
-    def __init__(self, error: str, reply: tuple[int, bytes], *, is_refused: bool, may_be_refused: bool) -> None:
-        super().__init__(error, is_refused=is_refused, may_be_refused=may_be_refused)
+    def __init__(self, error: str, reply: tuple[int, bytes]) -> None:
+        super().__init__(error)
         self.reply = reply
 
 
@@ -52,13 +50,10 @@ def find() -> str | None:
     return shutil.which("sendmail", path=os.pathsep.join([*os.get_exec_path(), *DIRECTORIES]))
 
 
-def hand_over(
-    program: str, mail: EmailMessage, recipients: Sequence[str], sender: str, *, others_have_it: bool
-) -> Refusals:
+def hand_over(program: str, mail: EmailMessage, recipients: Sequence[str], sender: str) -> Refusals:
     """Send a mail through sendmail, and return the recipients that did not get it.
 
-    Raises Undelivered if nobody has it. `others_have_it` means that an earlier attempt has reached other recipients.
-    If `sender` is empty, sendmail chooses the envelope sender.
+    Raises Undelivered if it failed for another reason. If `sender` is empty, sendmail chooses the envelope sender.
     """
     try:
         _submit(program, mail, recipients, sender)
@@ -66,9 +61,9 @@ def hand_over(
     except RecipientRefused as error:
         # The error may name an alias's target instead of a recipient, so only separate mails show who is refused.
         failures = _submit_separately(program, mail, recipients, sender) if recipients[1:] else {recipients[0]: error}
-    if len(failures) == len(recipients) and not others_have_it:
-        other_failures = [failure for failure in failures.values() if not isinstance(failure, RecipientRefused)]
-        raise other_failures[0] if other_failures else failures[recipients[0]]
+    other_failures = [failure for failure in failures.values() if not isinstance(failure, RecipientRefused)]
+    if other_failures and len(failures) == len(recipients):
+        raise other_failures[0]
     return {recipient: _reply_of(failure) for recipient, failure in failures.items()}
 
 
@@ -106,10 +101,12 @@ def _submit(program: str, mail: EmailMessage, recipients: Sequence[str], sender:
     if not code:
         return
     error = f"{program} exited with code {code}: {quoted(printed, ())}".rstrip(": ")
-    is_refused, may_be_refused = code in PERMANENT, _quotes_rejection(printed)
     if reply := _reply_to_recipient(printed, recipients):
-        raise RecipientRefused(error, reply, is_refused=is_refused, may_be_refused=may_be_refused)
-    raise Undelivered(error, is_refused=is_refused, may_be_refused=may_be_refused)
+        raise RecipientRefused(error, reply)
+    if code in PERMANENT:
+        raise Undelivered(error, is_refused=True)
+    relay_reply = _RELAY_REPLY.search(printed)
+    raise smtp_failure(error, int(relay_reply["code"]) if relay_reply else LOCAL_ERROR)
 
 
 def _reply_to_recipient(printed: str, recipients: Sequence[str]) -> tuple[int, bytes] | None:
@@ -120,15 +117,3 @@ def _reply_to_recipient(printed: str, recipients: Sequence[str]) -> tuple[int, b
     if refusal and any("@" in word or word in recipients for word in refusal["cause"].split()):
         return int(refusal["code"]), refusal["text"].encode()
     return None
-
-
-def _quotes_rejection(printed: str) -> bool:
-    """Whether sendmail's output says that the relay has rejected the mail.
-
-    The exit code does not show this: msmtp and ssmtp use the same one for a temporary error.
-    """
-    reply = _RELAY_REPLY.search(printed)
-    if reply is None:
-        return False
-    code = int(reply["code"])
-    return is_permanent_smtp(code) and code not in LOGIN_REPLIES

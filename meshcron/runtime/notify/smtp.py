@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify import Undelivered, is_permanent_smtp, tls
+from meshcron.runtime.notify import LOGIN_REPLIES, LOGIN_RETRY_US, Undelivered, is_permanent_smtp, smtp_failure, tls
 from meshcron.runtime.notify.text import one_line
 from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
@@ -77,8 +77,17 @@ def hand_over(mail: EmailMessage, recipients: Sequence[str], receiver: Receiver)
     except (OSError, smtplib.SMTPException) as error:
         if error.errno in NOT_LISTENING:
             raise NoServer(_why(error, server)) from None
-        is_refused = isinstance(error, smtplib.SMTPResponseException) and is_permanent_smtp(error.smtp_code)
-        raise Undelivered(_why(error, server) + _remedy(error), is_refused=is_refused) from None
+        raise _failure(error, server) from None
+
+
+def _failure(error: Exception, server: MailServer) -> Undelivered:
+    """Classify an error. Only the rejection of a mail's content is final."""
+    why, code = _why(error, server) + _remedy(error), getattr(error, "smtp_code", 0)
+    if is_permanent_smtp(code) and isinstance(error, smtplib.SMTPAuthenticationError):
+        return Undelivered(why, retry_after_us=LOGIN_RETRY_US)
+    if is_permanent_smtp(code) and isinstance(error, smtplib.SMTPDataError) and code not in LOGIN_REPLIES:
+        return Undelivered(why, is_refused=True)
+    return smtp_failure(why, code)
 
 
 def explained(refusals: Refusals, server_name: str) -> str:

@@ -21,7 +21,7 @@ import msgspec
 from meshcron.domain.notices import Receiver
 from meshcron.errors import RestartNeeded
 from meshcron.runtime.installation import Sources
-from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp, retry_after_us
+from meshcron.runtime.notify import Undelivered, http_failure, is_permanent_smtp, retry_after_us, smtp_failure
 from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
@@ -52,7 +52,8 @@ class _Result(msgspec.Struct):
     """The result that the Apprise child process reports."""
 
     error: str = ""
-    is_refused: bool = False
+    http_status: int = 0
+    smtp_code: int = 0
     retry_after_us: int = 0
 
 
@@ -80,11 +81,10 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
     result = msgspec.json.decode(response, type=_Result)
     if result.error:
         is_ours = result.error in {NO_APPRISE, UNKNOWN_URL}
-        raise Undelivered(
-            result.error if is_ours else quoted(result.error, secrets_of(receiver)),
-            is_refused=result.is_refused,
-            retry_after_us=result.retry_after_us,
-        )
+        error = result.error if is_ours else quoted(result.error, secrets_of(receiver))
+        if result.smtp_code:
+            raise smtp_failure(error, result.smtp_code)
+        raise http_failure(error, result.http_status, result.retry_after_us)
 
 
 def _send(url: str, draft: Draft) -> _Result:
@@ -140,7 +140,7 @@ def _set_verify_flags() -> None:
 
 
 def _watch_replies(result: _Result) -> None:
-    """Record in `result` whether the last error was permanent, and the retry delay that the server requested.
+    """Record in `result` the last HTTP error with its retry delay, and the last permanent SMTP error.
 
     Apprise reports only success or failure, so this patches the two libraries that it sends with.
     """
@@ -151,16 +151,17 @@ def _watch_replies(result: _Result) -> None:
         try:
             response = send(self, request, **options)
         except OSError:
-            result.is_refused = False
+            result.http_status = 0
             raise
         if not response.ok:
-            result.is_refused = is_permanent_http(response.status_code)
+            result.http_status = response.status_code
             result.retry_after_us = retry_after_us(response.headers.get("Retry-After", ""), time.time_ns() // 1000)
         return response
 
     def watched_getreply(self: smtplib.SMTP) -> tuple[int, bytes]:
         code, text = getreply(self)
-        result.is_refused |= is_permanent_smtp(code)
+        if is_permanent_smtp(code):
+            result.smtp_code = code
         return code, text
 
     session.send = watched_send

@@ -34,7 +34,7 @@ class ShownReceiver(Struct, frozen=True):
     address: str
     events: str
     last: Delivery | None
-    waiting: int
+    given_up: int
     warnings: list[str]
     settings: Mapping[str, str]
     """Label -> value, without credentials."""
@@ -69,7 +69,7 @@ def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receiv
         address=redacted_address(receiver) if receiver.to else "the owner of each job",
         events=", ".join(events) + ("" if receiver.every_job else " (only of jobs that name it)"),
         last=last_delivery(own),
-        waiting=sum(delivery.waiting for delivery in own),
+        given_up=sum(delivery.given_up for delivery in own),
         warnings=receivers.warnings(name, receiver),
         settings=_settings(receiver),
     )

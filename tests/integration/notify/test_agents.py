@@ -165,7 +165,7 @@ def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: 
         one = receiver()
         return one["last"]["error"] if one["last"] and not one["waiting"] else ""
 
-    with Hook(lambda _: (404, {}, b"")) as moved:
+    with Hook(lambda _: (400, {}, b"")) as moved:
         run("notify", "add", "moved", moved.url, "--only-named")
         run("add", "refused", "@manually", "--one", "--notify", "moved", "--", "false")
         meshcron("run", "refused", "--data-dir", cluster.leader.directory)
@@ -180,7 +180,7 @@ def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: 
 
 
 def test_a_user_with_mailto_gets_one_mail_for_a_failure(cluster: RealCluster, box: Mailbox) -> None:
-    """A mistyped address marks the receiver as failing, until its next test."""
+    """A mistyped address marks the receiver as failing, until a test after its correction."""
     leader, before = cluster.leader, len(box.mails)
     receiver = {"name": "me", "to": "me@example.org", "server": f"smtp://127.0.0.1:{box.port}", "every_job": False}
     leader.call("POST", "/v1/notify", receiver)  # the other tests keep their queues to themselves
@@ -201,4 +201,8 @@ def test_a_user_with_mailto_gets_one_mail_for_a_failure(cluster: RealCluster, bo
     wait_for(lambda: annas() and status() == "failed", "both deliveries")
     assert meshcron("notify", "test", "me", "--data-dir", leader.directory).returncode == 0
     [mail] = annas()
-    assert ("Reason: exit code 3\n" in mail, "  anna\n" in mail, status()) == (True, True, "ok")
+    assert ("Reason: exit code 3\n" in mail, "  anna\n" in mail, status()) == (True, True, "failed")
+    [mistyped] = (job["name"] for job in leader.call("GET", "/v1/jobs") if job["owner_email"] == "ann@example.org")
+    leader.call("PATCH", f"/v1/jobs/{mistyped}", {"owner_email": "anna@example.org"})
+    assert meshcron("notify", "test", "me", "--data-dir", leader.directory).returncode == 0
+    assert status() == "ok"

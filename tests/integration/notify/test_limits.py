@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from typing import Literal
 
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.constants import HOUR_US
 from meshcron.domain.notices import Notice, Receiver
 from tests.integration.notify import services
 from tests.integration.notify.loopback import Hook, Mailbox, Request
@@ -102,14 +104,23 @@ def test_only_the_title_is_resent_after_a_message_is_rejected_as_too_large(kind:
 
 
 @pytest.mark.parametrize(
-    ("status", "is_final"), [(400, True), (401, True), (404, True), (408, False), (429, False), (503, False)]
+    ("kind", "status", "is_final", "requests"),
+    [
+        ("webhook", 400, True, 2),
+        ("webhook", 403, False, 2),
+        *(("webhook", status, False, 1) for status in (401, 404, 408, 429, 503)),
+        ("ping", 404, True, 2),
+        ("ping", 429, False, 1),
+    ],
 )
-def test_http_client_errors_are_permanent_except_408_and_429(status: int, *, is_final: bool) -> None:
-    """If a webhook fails with a permanent error, meshcron tries once more with a short message that has only the title.
-    Statuses 408 and 429 are temporary, so no short message is sent."""
+def test_only_an_http_error_about_the_content_is_permanent(
+    kind: Literal["webhook", "ping"], status: int, requests: int, *, is_final: bool
+) -> None:
+    """If the content may be the cause, the title is tried. A ping does not wait for a repair of its URL."""
     with Hook(lambda request: (status, {}, b"")) as hook:
-        result = attempt(Receiver(kind="webhook", to=hook.url))
-    assert (result.is_final, len(hook.requests)) == (is_final, 1 + is_final)
+        result = attempt(Receiver(kind=kind, to=hook.url))
+    assert (result.is_final, len(hook.requests)) == (is_final, requests)
+    assert result.retry_after_us == (HOUR_US if status == 401 else 0)
     assert "title" not in result.error
 
 

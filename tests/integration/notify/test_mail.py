@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import socket
 import ssl
@@ -13,10 +12,11 @@ import pytest
 from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
+from meshcron.domain.constants import HOUR_US
 from meshcron.domain.notices import Receiver, SendResult
 from tests.certificates import certificate
 from tests.integration.notify.loopback import Mailbox
-from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send, sender
+from tests.integration.notify.messages import FAILED, attempt, send
 from tests.ports import free_port
 
 OPS = "ops@example.org"
@@ -81,38 +81,29 @@ def test_the_send_error_names_every_refused_recipient() -> None:
             assert "bob@example.org: 550 no such user" in error
 
 
-def test_only_a_deferred_recipient_is_retried() -> None:
-    """A retry goes only to the recipient with a temporary error, so no recipient gets the mail twice. The permanent
-    error of another recipient is still reported at the end."""
-    agent, message = sender(), replace(MESSAGE, to=f"{OPS},ann@example.org,bob@example.org")
+@pytest.mark.parametrize("other", [OPS, "bob@example.org"])
+def test_the_result_names_the_deferred_recipients_if_others_got_the_mail(other: str) -> None:
     with Mailbox() as box:
         box.refuses = {"ann@example.org": "450 greylisted", "bob@example.org": "550 no such user"}
-        for _ in range(2):
-            result = asyncio.run(agent.deliver(message, receiver_for(box)))
-            assert (result.is_final, result.is_partial, "ann@example.org: 450" in result.error) == (False, True, True)
-        box.refuses.clear()
-        result = asyncio.run(agent.deliver(message, receiver_for(box)))
-    assert (result.is_final, "ann@" in result.error, "bob@example.org: 550" in result.error) == (True, False, True)
-    assert [mail["X-Recipients"] for mail in box.mails] == [OPS, "ann@example.org"]
+        result = attempt(receiver_for(box), to=f"Ann <ann@example.org>,dev@example.org,{other}")
+    assert (result.deferred, result.is_final) == (("ann@example.org",), other != OPS)
 
 
-def test_deferred_mails_are_delivered_in_order_before_a_newer_mail() -> None:
-    """One full mailbox does not delay the other recipients. When it accepts mail again, it gets the deferred mails
-    first."""
-    agent, message = sender(), replace(MESSAGE, to=f"{OPS},ann@example.org")
+@pytest.mark.parametrize("password", ["wrong", ""])
+def test_a_mail_is_kept_for_an_hour_after_a_refused_login(password: str) -> None:
+    with Mailbox(password="right") as box:
+        result = attempt(receiver_for(box, server=f"smtp://ops@127.0.0.1:{box.port}", password=password))
+    assert (result.is_final, result.retry_after_us) == (False, HOUR_US)
+
+
+def test_a_mail_is_kept_if_a_change_of_the_receiver_can_repair_the_error() -> None:
+    """That holds for the receiver's own address and its sender, but not for the address of a job's owner."""
     with Mailbox() as box:
-        box.refuses["ann@example.org"] = "452 mailbox full"
-        asyncio.run(agent.deliver(message, receiver_for(box)))
-        asyncio.run(agent.deliver(replace(message, id="m2"), receiver_for(box)))
-        box.refuses.clear()
-        assert asyncio.run(agent.deliver(replace(message, id="m3"), receiver_for(box))) == SendResult()
-    assert [(mail["Message-ID"][1:3], mail["X-Recipients"]) for mail in box.mails] == [
-        ("m1", OPS),
-        ("m2", OPS),
-        ("m1", "ann@example.org"),
-        ("m2", "ann@example.org"),
-        ("m3", f"{OPS}, ann@example.org"),
-    ]
+        box.refuses[OPS] = "554 relay access denied"
+        results = [attempt(receiver_for(box)), attempt(receiver_for(box), to=OPS)]
+        box.refuses_sender = "553 not owned by user"
+        results.append(attempt(receiver_for(box)))
+    assert [(bool(result.error), result.is_final) for result in results] == [(True, False), (True, True), (True, False)]
 
 
 def test_smtp_login_succeeds_only_with_the_right_password() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
 import time
@@ -12,11 +11,12 @@ from typing import Any
 import pytest
 from aiosmtpd.smtp import SMTP
 
+from meshcron.domain.constants import HOUR_US
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.runtime.notify import sendmail
 from meshcron.text import receivers
 from tests.integration.notify.loopback import Hook, Mailbox, certified
-from tests.integration.notify.messages import MESSAGE, attempt, send, sender
+from tests.integration.notify.messages import attempt, send
 from tests.ports import free_port
 from tests.programs import required
 
@@ -56,6 +56,7 @@ def test_mail_to_a_local_server_with_broken_tls_is_sent_unencrypted(
     ("to", "envelope", "header"),
     [
         ("root", "root@localhost", "root@localhost"),
+        ("ops@müller.example", "ops@xn--mller-kva.example", "ops@xn--mller-kva.example"),
         ("Ops <a@example.org>", "a@example.org", "Ops <a@example.org>"),
         ('"Müller, Ann" <a@example.org>,<b@example.org>', "a@example.org, b@example.org", None),
     ],
@@ -101,10 +102,10 @@ def test_mail_is_sent_with_sendmail_if_no_local_server_listens(programs: Path) -
         (programs / ".msmtprc").write_text(f"account default\n{settings}")
         assert attempt(Receiver(kind="mail", to="root, -oQ@example.org")) == SendResult()
         box.refuses[OPS] = "550 no such user"
-        result = attempt(Receiver(kind="mail", to=OPS))
+        result = attempt(Receiver(kind="mail", to=DEV), to=OPS)
     [mail] = box.mails
     assert (mail["Subject"], mail["X-Recipients"]) == ("backup failed on db1", "admin@example.org, -oQ@example.org")
-    # A refused recipient is a permanent error, and an unreachable relay is a temporary one.
+    # A refused owner is a permanent error, and an unreachable relay is a temporary one.
     assert (result.is_final, "550 no such user" in result.error) == (True, True)
     assert not attempt(Receiver(kind="mail", to=OPS)).is_final  # the relay is down
 
@@ -142,7 +143,6 @@ def test_a_mail_that_the_relay_of_msmtp_rejects_is_retried_unless_its_title_is_a
         ("550 5.7.1 spam", 2),
         ("Nachricht des Servers: 550 5.7.1 spam", 2),
         ("451 the next relay said: 550 busy", 1),
-        ("RCPT TO:<ops@example.org> (550 no such user)", 1),
         ("Authorization failed (535 5.7.8 invalid)", 1),
         ("server message: 535 5.7.8 invalid", 1),
         ("Cannot open relay:587", 1),
@@ -154,11 +154,12 @@ def test_the_title_is_tried_only_if_sendmail_quotes_a_rejection(programs: Path, 
     script.unlink()
     script.write_text(f'#!/bin/sh\necho "sendmail: {printed}" >&2\necho >>"$HOME/attempts"\nexit 1\n')
     script.chmod(0o755)
-    assert attempt(Receiver(kind="mail", to=OPS)) == SendResult(f"{script} exited with code 1: sendmail: {printed}")
+    error, delay_us = f"{script} exited with code 1: sendmail: {printed}", HOUR_US if "535" in printed else 0
+    assert attempt(Receiver(kind="mail", to=OPS)) == SendResult(error, retry_after_us=delay_us)
     assert (programs / "attempts").read_text() == "\n" * attempts
 
 
-@pytest.mark.parametrize(("to", "sender"), [("jürgen@example.org", OPS), (OPS, "cron@büro.example")])
+@pytest.mark.parametrize(("to", "sender"), [("jürgen@example.org", OPS), ("a@straße.example", OPS), (OPS, "cron@büro.example")])
 def test_sendmail_gets_an_address_outside_ascii_as_utf_8(programs: Path, to: str, sender: str) -> None:
     script = programs / "sendmail"
     script.unlink()
@@ -196,17 +197,14 @@ def test_the_other_recipients_get_a_mail_if_the_relay_of_msmtp_refuses_some(
     assert result == SendResult(error, is_final=True)
 
 
-def test_only_the_recipient_that_the_relay_of_msmtp_defers_is_retried(programs: Path) -> None:
-    agent, receiver = sender(), Receiver(kind="mail", to=f"{DEV}, {OPS}")
+def test_a_recipient_that_the_relay_of_msmtp_defers_is_named_by_its_alias(programs: Path) -> None:
     with Mailbox() as box:
         relay_through(box, programs)
-        box.refuses[DEV] = "450 greylisted"
-        results = [asyncio.run(agent.deliver(MESSAGE, receiver)) for _ in range(2)]
-        box.refuses.clear()
-        results.append(asyncio.run(agent.deliver(MESSAGE, receiver)))
-    error = f"the relay of {programs}/sendmail refuses mail to {DEV}: 450 greylisted; the other recipients got it"
-    assert results == [SendResult(error, is_partial=True), SendResult(error, is_partial=True), SendResult()]
-    assert [mail["X-Recipients"] for mail in box.mails] == [OPS, DEV]
+        box.refuses["admin@example.org"] = "450 greylisted"
+        result = attempt(Receiver(kind="mail", to=f"root, {OPS}"))
+    refusal = "root@localhost: 450 greylisted; the other recipients got it"
+    assert result == SendResult(f"the relay of {programs}/sendmail refuses mail to {refusal}", deferred=("root",))
+    assert [mail["X-Recipients"] for mail in box.mails] == [OPS]
 
 
 def test_a_mail_is_retried_if_the_relay_of_msmtp_refuses_one_recipient_and_is_too_busy_for_the_other(
@@ -217,7 +215,7 @@ def test_a_mail_is_retried_if_the_relay_of_msmtp_refuses_one_recipient_and_is_to
         box.refuses[DEV] = "550 no such user"
         box.data_reply = lambda content: "451 busy"
         result = attempt(Receiver(kind="mail", to=f"{DEV}, {OPS}"))
-    assert (result.is_final, result.is_partial, "451 busy" in result.error) == (False, False, True)
+    assert (result.is_final, result.deferred, "451 busy" in result.error) == (False, (), True)
 
 
 @pytest.mark.parametrize(

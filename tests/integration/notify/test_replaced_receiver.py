@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,7 @@ from tests.ports import HERE
 pytestmark = pytest.mark.slow
 
 
-def test_only_a_new_password_ends_the_warning_about_an_expired_one(tmp_path: Path) -> None:
+def test_an_alert_arrives_when_an_expired_password_is_replaced(tmp_path: Path) -> None:
     agent = RealAgent(tmp_path / "data")
     data_dir = ("--data-dir", agent.directory)
     for password in ("expired", "current"):
@@ -35,18 +34,8 @@ def test_only_a_new_password_ends_the_warning_about_an_expired_one(tmp_path: Pat
             assert "535" in warning
             assert "--replace" in warning.partition(". Try: ")[2]
 
-            cli(*add, "--replace", "--digest", "07:00")
-            cli(*add, "--replace", "--password-file", tmp_path / "expired")  # encrypted again, with another nonce
-            assert warnings() == [warning]
-
             cli(*add, "--replace", "--password-file", tmp_path / "current")
-            [receiver] = json.loads(cli("notify", "ls", "--json", *data_dir))
-            assert (warnings(), receiver["last"], box.mails) == ([], None, [])  # nothing claims a delivery
-            agent.stop()
-            agent.start()
-            cli("notify", "ls", *data_dir)
-            assert warnings() == []
-            cli("notify", "test", "me", *data_dir)
-            assert len(box.mails) == 1
+            assert [mail["Subject"].startswith("backup failed") for mail in box.wait(1)] == [True]
+            wait_for(lambda: not warnings(), "the end of the warning")
     finally:
         agent.stop()

@@ -302,7 +302,11 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
     entries.NoticeOutcome: [
-        entries.NoticeOutcome(INSTANT, ((ID, NAME, MAIL, WORST * ERROR_CHARS_MAX),) * notifier.OUTCOMES_MAX)
+        entries.NoticeOutcome(
+            INSTANT,
+            ((ID, NAME, MAIL, WORST * ERROR_CHARS_MAX),) * notifier.OUTCOMES_MAX,
+            ((ID, (MAIL,)),) * notifier.OUTCOMES_MAX,
+        )
     ],
     entries.MachineStates: [
         entries.MachineStates(

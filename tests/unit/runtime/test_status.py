@@ -323,6 +323,10 @@ def test_an_unreachable_receiver_causes_a_warning() -> None:
     )
     expected_warning = f"cannot deliver notifications to 'ops': it is down. {remedy}"
     assert list(map(str, unreached([good, failed, failed]))) == [expected_warning]
+    owner = Delivery(receiver="ops", to="ann@example.org", error="it is down", at_wall_us=1)
+    assert [str(warning).rpartition(": ")[2] for warning in unreached([owner])] == [
+        "meshcron notify test ops --to ann@example.org"
+    ]
     refused = Delivery(receiver="ops", error="400", at_wall_us=1, given_up=1)
     assert list(map(str, unreached([refused]))) == [f"the last notification to 'ops' failed: 400. {remedy}"]
 

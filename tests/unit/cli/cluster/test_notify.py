@@ -75,8 +75,8 @@ def test_notify_ls_shows_failed_deliveries_with_their_reason(cli: Any, agent: An
     assert "meshcron notify add me me@example.org" in cli("notify", "ls").stderr
 
 
-def test_notify_ls_does_not_say_ok_after_notifications_were_dropped(cli: Any, agent: Any) -> None:
-    last = {"at": "2030-01-01T00:00:00Z", "status": "ok", "error": ""}
+@pytest.mark.parametrize("last", [{"at": "2030-01-01T00:00:00Z", "status": "ok", "error": ""}, None])
+def test_notify_ls_shows_that_notifications_were_lost(cli: Any, agent: Any, last: object) -> None:
     agent.will_respond("GET", "/v1/notify", Reply(200, [receiver("ops", last=last, given_up=7)]))
     assert "incomplete: 7 not delivered" in cli("notify", "ls").stdout
 

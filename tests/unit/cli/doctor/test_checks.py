@@ -313,7 +313,9 @@ def test_a_missing_or_old_backup_causes_a_warning(doctor, agent, now_us, days, s
 def test_doctor_reports_a_problem_for_each_agent_warning_and_for_a_job_that_has_no_machine(doctor, agent):
     agent.jobs["dump"], agent.stranded = make_job("dump", skip_reason=""), frozenset({"dump"})
     warnings = (AgentWarning("receivers", "it fails", "meshcron notify test me"), AgentWarning("disk", "full"))
-    code, findings = doctor(replace(ALONE, warnings=warnings), [{"name": "me", "last": {"error": "refused"}}])
+    code, findings = doctor(
+        replace(ALONE, warnings=warnings), [{"name": "me", "last": {"error": "refused"}, "given_up": 0}]
+    )
     assert (code, findings["disk"][:2]) == (1, ("problem", "full"))
     assert findings["receivers"] == ("problem", "it fails", "meshcron notify test me")
     assert findings["jobs"][:2] == ("problem", "no online machine has the tags of 1 job: dump")
@@ -333,16 +335,25 @@ def test_an_agent_that_refuses_the_token_is_not_called_unresponsive(doctor, agen
 
 def test_a_message_that_quotes_a_separator_is_not_cut(doctor):
     warning = AgentWarning("receivers", "the server says: Busy. Try: later; sorry", "meshcron notify test me")
-    findings = doctor(replace(ALONE, warnings=(warning,)), [{"name": "me", "last": {"error": "Busy"}}])[1]
+    findings = doctor(replace(ALONE, warnings=(warning,)), [{"name": "me", "last": {"error": "Busy"}, "given_up": 0}])[
+        1
+    ]
     assert findings["receivers"] == ("problem", warning.text, warning.remedy)
 
 
 def test_a_receiver_that_was_never_notified_is_reported_as_not_checked(doctor):
     """No real notification has been sent to a receiver yet, so `doctor` cannot tell whether the receiver works."""
-    status, message, remedy = doctor(ALONE, [{"name": "me", "kind": "mail", "last": None}])[1]["receivers"]
+    receiver = {"name": "me", "kind": "mail", "last": None, "given_up": 0}
+    status, message, remedy = doctor(ALONE, [receiver])[1]["receivers"]
     # There is no remedy: a delivery by `notify test` is not recorded, so that command would not change the finding.
     assert (status, remedy) == ("not_checked", "")
     assert "tests do not count" in message
+
+
+@pytest.mark.parametrize("last", [None, {"error": ""}])
+def test_doctor_warns_about_lost_notifications_after_a_repair(doctor, last):
+    finding = doctor(ALONE, [{"name": "me", "kind": "ping", "last": last, "given_up": 2}])[1]["receivers"]
+    assert finding == ("warning", "me has missed 2 notifications", "meshcron history --problems")
 
 
 @pytest.mark.parametrize(
@@ -355,7 +366,7 @@ def test_a_receiver_that_was_never_notified_is_reported_as_not_checked(doctor):
     ],
 )
 def test_doctor_recommends_external_monitoring_for_a_cluster_with_one_voter(report, kind, is_recommended):
-    client = SimpleNamespace(get=lambda *_, **__: [{"name": "me", "kind": kind, "last": {"error": ""}}])
+    client = SimpleNamespace(get=lambda *_, **__: [{"name": "me", "kind": kind, "last": {"error": ""}, "given_up": 0}])
     advice = [(one.status, one.message) for one in cluster.check_receivers(report, client) if one.remedy]
     message = "if one fails while no other machine is online, only an outside check can notify you"
     assert advice == [("ok", message)] * is_recommended
@@ -364,7 +375,7 @@ def test_doctor_recommends_external_monitoring_for_a_cluster_with_one_voter(repo
 def test_doctor_warns_about_a_misconfigured_receiver(doctor):
     check = Receiver(kind="webhook", to="https://hc-ping.com/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90")
     stored = {"name": "check", "kind": "webhook", "last": {"error": ""}, "warnings": kind_warnings("check", check)}
-    assert doctor(ALONE, [stored])[1]["receivers"] == (
+    assert doctor(ALONE, [stored | {"given_up": 0}])[1]["receivers"] == (
         "warning",
         "check: it is a webhook, so Healthchecks takes each failure for a success",
         "meshcron notify add check URL --kind ping --replace",

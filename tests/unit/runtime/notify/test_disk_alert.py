@@ -13,6 +13,7 @@ from meshcron.domain.notices import Message, Receiver, SendResult
 from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.notify.text import title
 from meshcron.runtime.processes.host.disk import DataDisk
+from tests.unit import virtual_time
 
 FULL, READ_ONLY = "The disk of nas is full", "The disk of nas is read-only"
 
@@ -60,3 +61,22 @@ def test_a_disk_that_becomes_full_or_read_only_causes_one_alert(
 
     asyncio.run(fail())
     assert sent == titles
+
+
+def test_only_the_deferred_recipients_of_an_alert_are_retried() -> None:
+    addresses: list[str] = []
+
+    async def deliver(message: Message, _: Receiver) -> SendResult:
+        addresses.append(message.to)
+        return SendResult() if message.to else SendResult("450 greylisted", deferred=("ann",))
+
+    alert = DiskAlert("nas", Path("/data"), lambda: False)
+    alert.deliver_with(lambda: {"ops": Receiver(kind="mail", to="ann, bob", on=("machine_down",))}, deliver)
+
+    async def fail() -> None:
+        alert.reserve_released(1, lambda: "first")
+        await asyncio.sleep(60)
+        await alert.close()
+
+    virtual_time.run(fail())
+    assert addresses == ["", "ann"]

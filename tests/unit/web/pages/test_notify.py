@@ -41,6 +41,14 @@ def test_a_receiver_is_added_listed_and_removed(admin: Browser, cluster: FakeClu
     assert ("receiver", "chat") not in cluster.resources
 
 
+def test_a_loss_is_shown_after_the_receiver_was_repaired(admin: Browser, cluster: FakeCluster) -> None:
+    admin.send(PATH, do="tell", receiver="chat", to="https://example.org/", kind="", server="", password="")
+    cluster.delivered = [Delivery(receiver="chat", at_wall_us=0, given_up=2)]
+    assert "wrong clock 2 not delivered Send test" in words(page(admin, PATH))
+    text = words(page(admin, "/ui/receivers/chat"))
+    assert ("Notifications that were not delivered: 2." in text, "The last notification" in text) == (True, False)
+
+
 def test_an_invalid_receiver_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:
     """The form keeps the entered values, except for the password."""
     typed = {"receiver": "ops", "to": "me.org", "kind": "", "server": "mail.lan", "password": "hunter2"}

@@ -29,6 +29,23 @@ def test_the_total_number_of_queued_notices_is_bounded() -> None:
     assert next(iter(queues.queues["ops", ""].waiting)) == 5
 
 
+def test_a_full_queue_drops_output_first_and_failures_last() -> None:
+    queues = NoticeQueues()
+    events: list[EventType] = ["failure", "machine_down", "recovery", *["output"] * WAITING_IN_ALL_MAX]
+    for number, event in enumerate(events):
+        add(queues, number, event=event)
+    assert list(queues.queues["ops", ""].waiting) == [0, 1, 2, *range(6, len(events))]
+
+
+def test_a_queue_of_failures_displaces_the_output_of_another_queue_but_not_its_only_notice() -> None:
+    queues = NoticeQueues()
+    for number in range(3):
+        add(queues, number, "anna", "output")
+    for number in range(3, WAITING_IN_ALL_MAX + 3):
+        add(queues, number, event="machine_down")
+    assert {to: queue.head.omitted for (_, to), queue in queues.queues.items()} == {"anna": 2, "": 1}
+
+
 def test_all_agents_drop_the_same_notice_when_the_notification_queues_overflow() -> None:
     """Agents may load their notification queues in different orders. They must still drop from the same queue, so that
     their states stay equal."""
