@@ -118,6 +118,8 @@ class _Generator:
         steps = [step for action, job in plan for step in self._steps(action, job)]
         disabled = [job for job, options in self._jobs.items() if "disabled" in options]
         steps += [Step(self._rng.randrange(150), "enable", (job,)) for job in disabled]
+        if self._rng.random() < 0.15:
+            steps.append(Step(self._rng.randrange(150), "expire_password", (self._rng.choice((20, 70)),)))
         return Story(self._jobs, tuple(sorted(steps, key=lambda one: one.at)), self._machines)
 
     # Jobs

@@ -10,10 +10,14 @@ from tests.simulation.outcomes.check.reports import DELAY
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 from tests.simulation.outcomes.record import Notification
 
+AT_ONCE = 1.2
+"""Processes that end within these seconds end at once."""
+
 
 def check_alerts(report: JobReport) -> None:
     for problem in (one for one in report.problems if one.is_certain):
         _check_shown(report, problem)
+    _check_one_message(report)
     _check_no_report(report)
     _check_causes(report)
     _check_recoveries(report)
@@ -49,6 +53,24 @@ def _check_shown(report: JobReport, problem: Problem) -> None:
     for status in report.statuses:
         if status.at > span.end and not (status.needs_attention or report.may_be_resolved(problem, status.at)):
             report.violate("green", problem.task.time, status.text)
+
+
+def _check_one_message(report: JobReport) -> None:
+    """If a run fails on several machines at once, and nothing disturbs the cluster, one message names them all."""
+    record = report.record
+    for task in report.tasks:
+        ends = [leg.last.process.ended for leg in task.legs if leg.last.result == "failed"]
+        if len(ends) < 2 or max(ends) - min(ends) > AT_ONCE:
+            continue
+        span = Span(min(ends) - DELAY, report.notified(max(ends)))
+        if touches_any(
+            span, [*report.refused_logins, *(Span(one.at, one.until + DETECTION) for one in record.outages)]
+        ):
+            continue
+        nearby = [notice for notice in record.notifications if span.touches(moment(notice.at))]
+        is_alone = all((notice.run, notice.event) == (task.legs[0].last.process.run, "failure") for notice in nearby)
+        if is_alone and len({notice.at for notice in nearby}) > 1:
+            report.violate("false alert", task.time, "a second message about one failed run")
 
 
 def _check_no_report(report: JobReport) -> None:

@@ -24,13 +24,23 @@ class JobReport:
         self.statuses = [one for one in record.statuses if one.job == job.name]
         self.is_per_machine = not job.count and not job.has("on_parent")
         """Whether the job is judged on each machine."""
+        corrections = [one.at for one in record.requests if one.action == "correct_password" and not one.error]
+        self.refused_logins = [
+            Span(request.at, min((at for at in corrections if at >= request.at), default=record.ended))
+            for request in record.requests
+            if request.action == "expire_password"
+        ]
 
     def violate(self, rule: str, time: float, detail: str = "") -> None:
         self.verdict.violate(rule, self.job.name, time, detail)
 
     def notified(self, at: float) -> float:
-        """Return by when the alert about an event has arrived."""
-        return self.fleet.decided(at + DELAY) + SLACK
+        """Return by when the alert about an event has arrived. It waits for the correction of an expired password."""
+        latest = self.fleet.decided(at + DELAY) + SLACK
+        for refusal in self.refused_logins:
+            if refusal.touches(Span(at, latest)):
+                latest = self.fleet.decided(max(at, refusal.end) + DELAY) + SLACK
+        return latest
 
     def success_of(self, task: Task) -> Span | None:
         """Return when a task has succeeded on all machines that have started it."""
