@@ -159,7 +159,9 @@ def test_the_title_is_tried_only_if_sendmail_quotes_a_rejection(programs: Path, 
     assert (programs / "attempts").read_text() == "\n" * attempts
 
 
-@pytest.mark.parametrize(("to", "sender"), [("jürgen@example.org", OPS), ("a@straße.example", OPS), (OPS, "cron@büro.example")])
+@pytest.mark.parametrize(
+    ("to", "sender"), [("jürgen@example.org", OPS), ("a@straße.example", OPS), (OPS, "cron@büro.example")]
+)
 def test_sendmail_gets_an_address_outside_ascii_as_utf_8(programs: Path, to: str, sender: str) -> None:
     script = programs / "sendmail"
     script.unlink()
