@@ -30,8 +30,11 @@ def may_be_overdue(report: JobReport, at: float) -> bool:
         return False
     rounds = [one for one in report.waits.tasks if len(job.parents) > 1 and one.job.name in job.parents]
     tasks = [*report.tasks, *rounds]  # a round counts even if a disabled parent keeps it from completing
+    # A reboot that ends after its timeout has failed, although its command has succeeded.
+    late = {attempt.process.ended for attempt in report.attempts if job.has("reboots") and attempt.loss}
     for successes in _successes(report):
-        last = max((one.start for one in successes if report.notified(one.end) < at), default=_added(report))
+        known = (one.start for one in successes if report.notified(one.end) < at and one.start not in late)
+        last = max(known, default=_added(report))
         due = {(one.due.start, one.time) for one in tasks if one.kind != "manual" and one.due.end > last}
         times = sorted(start for start, _ in due)
         limit = last + age if age else [*times, inf, inf][1] + job.deadline
