@@ -25,7 +25,7 @@ from tests.unit.test_scripts import run
         "upgrade-rolling --timeout 10 --timeout 20 --deb missing.deb localhost",
         "executions a b",
         "job-rm a b",
-        "job-run a --env A=1",
+        "job-run a --on web1",
         "job-show a b",
         "job-toggle a off",
         "deb a b",

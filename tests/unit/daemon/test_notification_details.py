@@ -26,7 +26,7 @@ def test_the_other_details_and_the_other_jobs_are_completed():
     cluster.add_job(MARKED, timezone="Asia/Kathmandu", description="Call Ann.")
     cluster.add_job("other", timezone="Europe/Paris", description="Call Bob.")
     notices = [Notice(event="missed", job=name, at_wall_us=NOW_US) for name in (MARKED, "other")]
-    with failing("core/schedule/schedule.py:zone_of"):
+    with failing("domain/job_zones.py:zone_of"):
         message = completed(cluster, *notices)
     details = [(notice.timezone, notice.description) for notice in message.notices]
     assert details == [("", "Call Ann."), ("Europe/Paris", "Call Bob.")]

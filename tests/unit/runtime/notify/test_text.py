@@ -71,7 +71,7 @@ DOWN = Notice(event="machine_down", job="", at_wall_us=NOW_US, agent="db1")
             ["backup did not run on db1.", "backup is late on db1.", OUTDATED],
         ),
         (
-            (RECOVERED, replace(FAILED, backfill_wall_us=1)),
+            (RECOVERED, replace(FAILED, run_id="1-m2-backfill", backfill_wall_us=1)),
             ["A backfill of backup failed on db1.", "backup recovered."],
         ),
         (
