@@ -15,7 +15,7 @@ ADMIN = "admin"
 
 
 class Pipeline:
-    """Every job takes a moment, and exits with its code in `codes`."""
+    """Every job takes a moment, and exits with its code in `codes`. The job in the variable FAILS fails after 3 s."""
 
     def __init__(self, site, api):
         self.site, self.api, self.codes = site, api, {}
@@ -23,8 +23,11 @@ class Pipeline:
         self.add("deploy")
 
     def _started(self, host, execution_id):
-        uid = host.agent.runner._seen[execution_id].order.uid
-        return self.codes.get(self.site.job(uid).job.name, 0), 10_000
+        order = host.agent.runner._seen[execution_id].order
+        name = self.site.job(order.uid).job.name
+        if order.env.get("FAILS") == name:
+            return 9, 3_000_000
+        return self.codes.get(name, 0), 10_000
 
     def send(self, method, path, body=None, token=ADMIN):
         response = self.api.send_raw(method, path, body, token)
@@ -120,6 +123,16 @@ def test_a_child_of_two_branches_is_listed_once(pipeline):
         pipeline.add(branch, "deploy")
     pipeline.add("promote", "left", "right")
     assert pipeline.result() == (0, ["deploy success", "left success", "right success", "promote success"])
+
+
+def test_two_pipelines_of_the_same_second_do_not_share_their_branches(pipeline):
+    for branch in ("left", "right"):
+        pipeline.add(branch, "deploy", parameters=["FAILS"], inherit_parameters=True)
+    pipeline.add("promote", "left", "right")
+    pipeline.site.run_to(0.1)
+    run_ids = [pipeline.start(FAILS=branch) for branch in ("left", "right")]
+    assert [pipeline.result(run_id)[0] for run_id in run_ids] == [9, 9]
+    assert pipeline.send("GET", "/v1/jobs/promote").body["success_count"] == 0
 
 
 def test_children_that_were_not_due_fail_nothing(pipeline):
