@@ -26,6 +26,7 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.reasons import NOT_NEEDED, PARENT_FAILED, PARENT_NOT_NEEDED, SEVERAL_PARENTS, Reason, reason_of
 from meshcron.domain.results import FAILURES, Attempt, last_attempts
+from meshcron.domain.run_marks import is_custom_run
 from meshcron.domain.run_variables import LOGICAL_TIME, as_of_us, given, inherited, logical_in, logical_us
 from meshcron.service.reads.descendants import follows
 from meshcron.service.reads.job_records import JobRecords, Record, is_range, missed_machines, parent_run_of
@@ -114,6 +115,7 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
 
     records += root.covering(time.at_us)  # such as one skip for all times of a pause
     records = [record for record in records if env_digest(given(record.env)) == digest]
+    records = [record for record in records if digest or not is_custom_run(record.run_id)]  # a dry run's descendant
     is_unreported = not digest and _is_unreported(service, root, time)
     # This sets `gap` or `partial`, and fills `repeats` and `missing`.
     has_open_run = _check_family(service, jobs, _Work(root, records, time.at_us), time)
@@ -231,6 +233,8 @@ def _children(
         child = jobs.get(name)
         if not child or not follows(child.view, "success"):
             continue  # it is disabled, or runs only after a failure
+        if child.view.job.has_several_parents and is_custom_run(first_success.run_id):
+            continue
 
         # `rounds` is None for a child with one parent. `period` has the logical times of the round. It is also None
         # if this parent has no run for each round, such as an hourly one beside a daily one.
@@ -314,6 +318,7 @@ def _of_child(
 
     # The others count only with the variables that the child would inherit from the parent, so a dry run does not.
     variables = given(inherited(child.view.job, first_success.env))
+    others = [record for record in others if is_custom_run(first_success.run_id) or not is_custom_run(record.run_id)]
     records = triggered + [record for record in others if given(record.env) == variables]
 
     # A child with `when: always` may have succeeded after the parent's failure. It must succeed again after the

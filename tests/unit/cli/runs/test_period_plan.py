@@ -161,7 +161,7 @@ def test_the_resume_command_keeps_only_failed_and_no_url_has_a_variable(cli, age
     result = cli(*GAPS, "--env", "A=1")
     resume = f"To resume: meshcron run export --since {DAYS[0]} --until {DAYS[2]} --env=A=1 --only-failed --yes\n"
     assert (result.exit_code, resume in result.stderr) == (7, True)
-    assert "A run with --env can resolve a failure" in result.stdout
+    assert "the job's status stays as it is" in result.stdout
     assert [one.query["env_sha256"] for one in agent.requests if one.path == TIMES] == [[env_digest({"A": "1"})]] * 2
 
 
