@@ -118,6 +118,15 @@ def test_a_paused_cluster_ends_the_wait(pipeline):
     assert pipeline.result() == (1, ["deploy success", "smoke skipped the run waits for the end of a pause"])
 
 
+def test_a_child_that_is_deleted_during_its_run_is_no_success(pipeline):
+    pipeline.add("smoke", "deploy", parameters=["FAILS"], inherit_parameters=True)
+    pipeline.site.world.deletable.add("smoke")
+    run_id = pipeline.start(FAILS="smoke")
+    pipeline.site.run(1)
+    pipeline.send("DELETE", "/v1/jobs/smoke")
+    assert pipeline.result(run_id) == (1, ["deploy success", "smoke skipped the job was deleted"])
+
+
 def test_a_child_of_two_branches_is_listed_once(pipeline):
     for branch in ("left", "right"):
         pipeline.add(branch, "deploy")

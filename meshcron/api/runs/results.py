@@ -39,7 +39,7 @@ class RunResultJson(TypedDict):
 NOT_OVER: RunResultJson = {"over": False, "status": "running", "exit_code": None}
 
 LEFT_UNDONE: RunResultJson = {"over": True, "status": "skipped", "exit_code": JOB_FAILED}
-"""The result of a descendant that is paused, or was not triggered."""
+"""The result of a descendant that is paused or deleted, or was not triggered."""
 
 
 def run_result(executions: Sequence[Execution]) -> RunResultJson:
@@ -58,8 +58,8 @@ def chain_result(handler: Handler, runs: Sequence[ChainRun]) -> RunResultJson:
     for run in runs:
         if shown and run.is_over and not run.executions:
             continue  # its job has several parents, and the round was not complete
-        if shown and run.is_paused:
-            result, reason = LEFT_UNDONE, "the run waits for the end of a pause"
+        if shown and run.obstacle:
+            result, reason = LEFT_UNDONE, run.obstacle
         else:
             result = run_result(run.executions) if run.is_over else NOT_OVER
             reason = _skip_reason(handler, run) if result["status"] == "skipped" else ""
@@ -78,10 +78,11 @@ def chain_result(handler: Handler, runs: Sequence[ChainRun]) -> RunResultJson:
 
 
 def _job_result(handler: Handler, uid: int, run_id: str, result: RunResultJson, reason: str) -> ChainRunJson:
-    view = handler.context.service.job_by_uid(uid)
-    name = view.job.name if view and handler.ownership.is_visible(view.job) else HIDDEN
+    service = handler.context.service
+    view = service.job_by_uid(uid)
+    is_visible = handler.ownership.is_visible(view.job) if view else not handler.caller.account
     return {
-        "job_name": name,
+        "job_name": service.job_name(uid) if is_visible else HIDDEN,
         "run_id": run_id,
         "status": result["status"],
         "exit_code": result["exit_code"],

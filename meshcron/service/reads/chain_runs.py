@@ -20,8 +20,8 @@ class ChainRun(NamedTuple):
     run_id: str
     executions: list[Execution]
     is_over: bool
-    is_paused: bool
-    """Whether it only waits for the end of a pause."""
+    obstacle: str
+    """Why no result can be expected, although it is not over; otherwise ""."""
 
 
 async def chain_runs(service: Service, run_id: str, is_stored: Callable[[str], Awaitable[bool]]) -> list[ChainRun]:
@@ -41,8 +41,7 @@ async def chain_runs(service: Service, run_id: str, is_stored: Callable[[str], A
     for parent in queue:
         executions, waits = service.tables.run_executions(parent), unfinished.get(parent, ())
         is_over = is_first_over and not waits
-        is_paused = bool(waits) and all(is_wait_for_pause(record.reason) for record in waits)
-        runs.append(ChainRun(parent, executions, is_over, is_paused))
+        runs.append(ChainRun(parent, executions, is_over, _obstacle(service, waits) if waits else ""))
         if is_over and executions:
             for child in _children(service, parent):
                 async for execution in history_of(service, child.uid):
@@ -66,6 +65,14 @@ def left_out(
             if is_due and child.uid not in seen:
                 seen.add(child.uid)
                 yield child, _why_not_started(child)
+
+
+def _obstacle(service: Service, unfinished: Sequence[Record]) -> str:
+    if service.job_by_uid(unfinished[0].uid) is None:
+        return "the job was deleted"
+    if all(is_wait_for_pause(record.reason) for record in unfinished):
+        return "the run waits for the end of a pause"
+    return ""
 
 
 def _children(service: Service, run_id: str) -> Sequence[JobView]:
