@@ -36,7 +36,6 @@ def previewed_warnings(agent, cli, id_):
 @pytest.mark.parametrize(
     ("name", "old", "new"),
     [
-        ("retired", {"tags": {"meshcron.host": "gone"}}, {"tags": None}),
         ("misplaced", {"warning_exit_codes": [1]}, {"warning_exit_codes": None}),
         ("copied", {"env": {"MAILTO": "anna"}}, {"env": None}),
     ],
@@ -49,6 +48,14 @@ def test_a_revert_and_a_restore_give_the_advice_of_set(agent, cli, name, old, ne
     assert agent.call("POST", f"/v1/changes/{id_}/revert")["warnings"] == [advice]
     assert [previewed_warnings(agent, cli, one) for one in (id_, mistake)] == [[], []]
     assert previewed_warnings(agent, cli, delete(agent, name)) == [advice]
+
+
+def test_a_revert_that_leaves_a_job_without_its_machine_is_refused(agent):
+    agent.add("retired", tags={"meshcron.host": "gone"})
+    id_ = edit(agent, "retired", tags=None)
+    for body in ({"dry_run": True}, {}):
+        response = agent.client("POST", f"/v1/changes/{id_}/revert", body)
+        assert (response.status, response.json["error"]["field"]) == (400, "tags")
 
 
 def test_the_warnings_about_several_jobs_name_each_job(agent, cli):

@@ -63,6 +63,8 @@ def curl(command: str, home: Path) -> tuple[str, dict[str, str], Any]:
 
 def send(route: Route, agent: Agent, home: Path) -> tuple[str, dict[str, str], Any]:
     (home / ".meshcron-netrc").write_text(f"default login meshcron password {agent.token}\n")
+    if route is CREATE:  # only a new job may name a tag that no machine has
+        requests.delete(f"{agent.url}/v1/jobs/{JOB}", auth=("", agent.token), timeout=10).raise_for_status()
     return curl(route.curl(agent.address, RAN if "executions" in route.path else JOB), home)
 
 

@@ -184,7 +184,7 @@ def test_the_line_of_a_run_never_has_the_status_of_the_previous_run(script, agen
     agent.add("a", command="exit 3")
     assert run_job() == (0, "requested")
     assert run_job("--wait") == (3, "failed (exit code 3)")
-    agent.add("a", tags={"role": "none"})
+    agent.add("a", tags={"role": "none"}, disabled=True)
     assert run_job() == (0, "skipped")
 
 
