@@ -10,6 +10,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
+from meshcron.formats.pending import PASSED_US
 from tests.simulation.condition_scenes import alerts, by_machine, cluster, fail_over, finish, records, start
 from tests.simulation.scenes import ask, at_end, changed, led, put, run_now, runs_of
 
@@ -134,7 +135,7 @@ def test_an_only_if_check_is_repeated_if_its_success_is_reported_too_late():
 
     def passes(_host):
         if len(world.conditions.checks) == 1:
-            world.later(10_000, lambda: laptop.pause(8 * SECOND_US))
+            world.later(10_000, lambda: laptop.pause(PASSED_US + 2 * SECOND_US))
         return True
 
     world.conditions.passes = passes
