@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import struct
 from contextlib import suppress
 from datetime import UTC, tzinfo
 
@@ -24,10 +25,10 @@ _GRACE_UNITS_US = (365 * DAY_US, 30 * DAY_US, DAY_US, 3600 * SECOND_US, 60 * SEC
 
 
 def zone(schedule: str, timezone: str) -> tzinfo:
-    """The time zone of a job. UTC stands for an unknown one, for which the check of the schedule refuses the job."""
+    """The time zone of a job. UTC stands for an unknown or damaged one, which the check of the schedule refuses."""
     try:
         return ZoneInfo(zone_of(schedule, timezone))
-    except ValueError, OSError, ZoneInfoNotFoundError:
+    except ValueError, OSError, ZoneInfoNotFoundError, struct.error:
         return UTC
 
 
