@@ -765,7 +765,8 @@ def cause_hidden_problems(server, marker):
         server.call("POST", "/v1/jobs/split/run?wait=30")
     server.call("POST", "/v1/pause", {"tag": "meshcron.host=nas"})
     run_on_schedule(server, "split", schedule=yearly(datetime.now(UTC) + timedelta(seconds=5)))
-    run_on_schedule(server, "missed", tags={"role": "none"})
+    server.call("PATCH", "/v1/jobs/missed", {"tags": {"role": "none"}, "disabled": True})  # otherwise it is refused
+    run_on_schedule(server, "missed", disabled=False)
     wait_for(lambda: server.call("GET", "/v1/jobs/split")["last_run"]["status"] == "success", "split", WAIT_SECONDS)
     for name in ("overdue", "overdue-then-failed"):
         wait_for_status(server, name, "overdue")

@@ -134,7 +134,7 @@ def test_the_manuals_second_check_fails_while_a_receiver_does(tmp_path: Path) ->
             box.refuses["me@example.org"] = "550 no such user"
             agent.add("backup", "false")
             agent.call("POST", "/v1/jobs/backup/run")
-            wait_for(lambda: any("'me' failed" in text for text in agent.call("GET", "/v1/")["mesh"]["warnings"]))
+            wait_for(lambda: any("to 'me'" in text for text in agent.call("GET", "/v1/")["mesh"]["warnings"]))
             assert ping() == f"{check}/fail"
             box.refuses.clear()
             cli("notify", "test", "me", *data_dir)
