@@ -314,6 +314,9 @@ class DemoCluster(FakeCluster):
         )
         return sorted(views, key=lambda one: one.name)
 
+    async def containers(self, seconds: float):
+        return [replace(listing, machine=LEADER) for listing in await super().containers(seconds)]
+
     def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
         parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=CREATED_US, crontab_days=crontab_days)
         found = grammar.explain(parsed, self.wall_us, count)

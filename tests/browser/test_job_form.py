@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from meshcron.domain.model import Limits
 from tests.browser.conftest import overview
-from tests.browser.demo import DemoCluster, served, signed_in
+from tests.browser.demo import LEADER, DemoCluster, served, signed_in
 from tests.browser.screenshots import problems
 from tests.integration.agent.real_agent import RealAgent
 
@@ -58,7 +58,7 @@ def test_container_and_parent_choices_in_the_job_form_carry_over_to_the_yaml_and
     where, yaml = phone.get_by_role("combobox", name="Where"), phone.get_by_role("textbox", name="YAML")
     where.select_option(label="Find containers…")
     expect(phone.locator("#about-where")).to_contain_text("Found 1 container.")
-    where.select_option(label="Container shop/db on agent1")
+    where.select_option(label=f"Container shop/db on {LEADER}")
     phone.get_by_role("checkbox", name="restic-backup").check()
     expect(phone.locator("#derived-yaml")).to_have_text(re.compile(r"- restic-backup.*container: shop/db", re.DOTALL))
     switch(phone, "Edit as YAML")
@@ -73,7 +73,7 @@ def test_container_and_parent_choices_in_the_job_form_carry_over_to_the_yaml_and
     assert (job.parent_jobs, job.container, job.tags) == (
         ("apt-upgrade", "transcode"),
         "shop/db",
-        {"meshcron.host": "agent1"},
+        {"meshcron.host": LEADER},
     )
 
 
