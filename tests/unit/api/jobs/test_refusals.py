@@ -86,6 +86,8 @@ def test_a_renamed_and_edited_job_is_recognized_by_its_crontab_line(admin, refus
         (JOB, [RENAMED | {"disabled": True}], {}),
         (JOB | {"disabled": True}, [RENAMED], {}),
         (JOB | {"schedule": "@manually"}, [RENAMED | {"schedule": "@manually"}], {}),
+        (JOB | {"schedule": "@Manually"}, [RENAMED | {"schedule": "@Manually"}], {}),
+        (JOB | {"schedule": "TZ=UTC @manually"}, [RENAMED | {"schedule": "TZ=UTC @manually"}], {}),
         (
             {"name": "backup", "schedule": "@daily", "executor": "monitor"},
             [{"name": "nightly", "schedule": "@daily", "executor": "monitor"}],
