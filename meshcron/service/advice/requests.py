@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from meshcron.domain.model import Job
 from meshcron.domain.request_variables import variables_of
-from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.advice.remedies import Advice
 
 OF_THE_PROCESS = frozenset({"HOME", "LOGNAME", "PATH", "PWD", "SHELL", "USER"})
@@ -24,7 +23,7 @@ OF_THE_RUN = frozenset(
 def unknown_variables(job: Job) -> Iterator[Advice]:
     """A warning if the request has a `${NAME}` that nothing sets. A scheduled run gets no value for a parameter."""
     known = OF_THE_PROCESS.union(OF_THE_RUN, job.env or (), job.secrets or ())
-    if job.schedule == MANUALLY:
+    if not job.has_schedule:
         known = known.union(job.parameters or ())
     if unknown := variables_of(job.executor_config or {}) - known:
         names = ", ".join(f"${{{name}}}" for name in sorted(unknown))

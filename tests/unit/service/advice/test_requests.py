@@ -42,6 +42,7 @@ def test_mistyped_names_of_meshcron_are_named_together():
 def test_a_parameter_needs_a_value_only_for_scheduled_runs():
     config = {"body": "${COMMIT}"}
     assert warnings(config, parameters=["COMMIT"], schedule="@manually") == []
+    assert warnings(config, parameters=["COMMIT"], schedule="TZ=UTC @Manually") == []
     assert warnings(config, parameters=["COMMIT"]) == unknown("${COMMIT}")
 
 
